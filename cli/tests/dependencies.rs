@@ -245,6 +245,7 @@ const ALLOWED: &[(&str, &[&str], &[&str])] = &[
         "ashlar-api-daemon",
         &[
             "ashlar-admin-api",
+            "ashlar-driver-nbd",
             "ashlar-gateway",
             "ashlar-http-client",
             "ashlar-metrics",

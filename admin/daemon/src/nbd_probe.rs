@@ -1,24 +1,14 @@
 //! Asks an NBD server whether it serves an export, as a client would: fixed newstyle handshake, NBD_OPT_INFO, NBD_OPT_ABORT.
-//! Numbers: <https://github.com/NetworkBlockDevice/nbd/blob/master/doc/proto.md>
+//! The front end's own client cannot ask, because it opens the export, which makes it one of the volume's guests.
 
+use ashlar_driver_nbd::protocol::spec::*;
 use std::io;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout, timeout_at};
 
-const NBDMAGIC: u64 = 0x4e42_444d_4147_4943;
-const IHAVEOPT: u64 = 0x4948_4156_454f_5054;
-const REPLY_MAGIC: u64 = 0x0003_e889_0455_65a9;
-const NBD_FLAG_C_FIXED_NEWSTYLE_NO_ZEROES: u32 = 3;
-const NBD_OPT_ABORT: u32 = 2;
-const NBD_OPT_INFO: u32 = 6;
-const NBD_REP_ACK: u32 = 1;
 const NBD_REP_FLAG_ERROR: u32 = 1 << 31;
-/// The server could not do it *now* (proto.md: `NBD_REP_ERR_POLICY`): being taken over, no leader.
-const NBD_REP_ERR_POLICY: u32 = NBD_REP_FLAG_ERROR | 2;
-const NBD_REP_ERR_TLS_REQD: u32 = NBD_REP_FLAG_ERROR | 5;
-const REPLY_BYTES_MAX: u32 = 64 << 10;
 const PAUSE: Duration = Duration::from_millis(50);
 /// A gateway that restarts listens again within this; one that is down doesn't.
 const RESTART: Duration = Duration::from_secs(10);
@@ -45,6 +35,7 @@ impl ProbeError {
     /// Whether it is worth asking again, after having asked for so long.
     fn may_pass(&self, waited: Duration) -> bool {
         match self {
+            // The export is being taken over, or the cluster has no leader.
             ProbeError::Refused { reply, .. } => *reply == NBD_REP_ERR_POLICY,
             ProbeError::Socket(error) => match error.kind() {
                 io::ErrorKind::ConnectionReset | io::ErrorKind::UnexpectedEof => true,
@@ -105,17 +96,10 @@ async fn ask(address: &str, export: &str) -> Result<(), ProbeError> {
         return Err(ProbeError::NotNbd);
     }
     stream.read_u16().await?;
-    let name_bytes = u32::try_from(export.len()).expect("names are short");
-    let mut out = Vec::new();
-    out.extend(NBD_FLAG_C_FIXED_NEWSTYLE_NO_ZEROES.to_be_bytes());
-    out.extend(IHAVEOPT.to_be_bytes());
-    out.extend(NBD_OPT_INFO.to_be_bytes());
-    out.extend((4 + name_bytes + 2).to_be_bytes());
-    out.extend(name_bytes.to_be_bytes());
-    out.extend(export.as_bytes());
-    // No information wanted but what always comes.
-    out.extend(0u16.to_be_bytes());
-    stream.write_all(&out).await?;
+    stream.write_u32(NBD_FLAG_C_FIXED_NEWSTYLE | NBD_FLAG_C_NO_ZEROES).await?;
+    // The name, and no requests for information beyond what always comes.
+    let query = [&(export.len() as u32).to_be_bytes()[..], export.as_bytes(), &0u16.to_be_bytes()].concat();
+    stream.write_all(&option(NBD_OPT_INFO, &query)).await?;
     loop {
         let (reply, text) = read_reply(&mut stream).await?;
         if reply == NBD_REP_ACK {
@@ -125,23 +109,23 @@ async fn ask(address: &str, export: &str) -> Result<(), ProbeError> {
             return Err(ProbeError::Refused { reply, text });
         }
     }
-    let mut out = Vec::new();
-    out.extend(IHAVEOPT.to_be_bytes());
-    out.extend(NBD_OPT_ABORT.to_be_bytes());
-    out.extend(0u32.to_be_bytes());
     // Only politeness: the question is answered.
-    let _ = stream.write_all(&out).await;
+    let _ = stream.write_all(&option(NBD_OPT_ABORT, &[])).await;
     Ok(())
 }
 
+fn option(option: u32, data: &[u8]) -> Vec<u8> {
+    [&IHAVEOPT.to_be_bytes()[..], &option.to_be_bytes(), &(data.len() as u32).to_be_bytes(), data].concat()
+}
+
 async fn read_reply(stream: &mut TcpStream) -> Result<(u32, String), ProbeError> {
-    if stream.read_u64().await? != REPLY_MAGIC {
+    if stream.read_u64().await? != NBD_OPT_REPLY_MAGIC {
         return Err(ProbeError::NotNbd);
     }
     let _option = stream.read_u32().await?;
     let reply = stream.read_u32().await?;
     let len = stream.read_u32().await?;
-    if len > REPLY_BYTES_MAX {
+    if len > OPTION_BYTES_MAX {
         return Err(ProbeError::NotNbd);
     }
     let mut data = vec![0u8; len as usize];
@@ -165,7 +149,7 @@ mod tests {
             stream.read_exact(&mut [0; 4 + 8 + 4]).await.expect("flags, and an option");
             let mut data = vec![0; stream.read_u32().await.expect("its length") as usize];
             stream.read_exact(&mut data).await.expect("its data");
-            let mut answer = REPLY_MAGIC.to_be_bytes().to_vec();
+            let mut answer = NBD_OPT_REPLY_MAGIC.to_be_bytes().to_vec();
             answer.extend(NBD_OPT_INFO.to_be_bytes());
             answer.extend(reply.to_be_bytes());
             answer.extend(u32::try_from(text.len()).expect("short").to_be_bytes());
@@ -193,7 +177,7 @@ mod tests {
     #[test]
     fn a_served_export_is_known_and_a_refusal_is_told() {
         wait(NBD_REP_ACK, "").expect("served");
-        let refused = wait(NBD_REP_FLAG_ERROR | 6, "v is not attached here").expect_err("unknown");
+        let refused = wait(NBD_REP_ERR_UNKNOWN, "v is not attached here").expect_err("unknown");
         assert_eq!(refused.to_string(), "v is not attached here");
     }
 
