@@ -171,10 +171,6 @@ impl History {
         self.ops[usize::try_from(op.0 - 1).expect("its place")].kind
     }
 
-    pub fn snapshot_count(&self) -> u64 {
-        self.snapshots.count()
-    }
-
     /// The data of a write.
     pub fn payload(&self, op: OpRef) -> Vec<u8> {
         let o = self.op(op);

@@ -60,10 +60,6 @@ impl Snapshots {
         self.all[snapshot.0].seen.get(&sector).map(|(value, _)| *value)
     }
 
-    pub(super) fn count(&self) -> u64 {
-        self.all.iter().filter(|s| s.made.is_some()).count() as u64
-    }
-
     /// Between these positions its moment was.
     pub(super) fn window(&self, snapshot: SnapshotRef, now: u64) -> (u64, u64) {
         let of = &self.all[snapshot.0];

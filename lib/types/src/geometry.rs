@@ -1,6 +1,5 @@
-//! Blocks, chunks and how a byte range of a volume falls onto them.
+//! Blocks, chunks and how a byte range of a chunk falls onto its blocks.
 
-use crate::ChunkIndex;
 use serde::{Deserialize, Serialize};
 
 /// The unit of checksums, of sharing and of allocation, in bytes.
@@ -91,51 +90,9 @@ impl BlockRange {
     }
 }
 
-/// The part of a volume's byte range that falls into one chunk.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct ChunkSlice {
-    pub chunk: ChunkIndex,
-    /// Byte offset in the chunk.
-    pub offset: u32,
-    /// Bytes; at least 1, at most [`CHUNK_BYTES`].
-    pub len: u32,
-    /// Where the slice begins in the range that was split, in bytes.
-    pub position: u64,
-}
-
-/// Cuts the bytes `offset..offset + len` of a volume at chunk borders. The caller has checked the range against the
-/// volume's size, which keeps chunk indexes within `u32`.
-pub fn split_by_chunk(offset: u64, len: u64) -> impl Iterator<Item = ChunkSlice> {
-    let end = offset.checked_add(len).expect("a range inside a volume does not wrap");
-    let mut at = offset;
-    std::iter::from_fn(move || {
-        if at == end {
-            return None;
-        }
-        let within = (at % u64::from(CHUNK_BYTES)) as u32;
-        let take = u64::from(CHUNK_BYTES - within).min(end - at) as u32;
-        let slice = ChunkSlice {
-            chunk: ChunkIndex(u32::try_from(at / u64::from(CHUNK_BYTES)).expect("checked against the volume's size")),
-            offset: within,
-            len: take,
-            position: at - offset,
-        };
-        at += u64::from(take);
-        Some(slice)
-    })
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_range_is_cut_at_chunk_borders() {
-        let slices: Vec<_> = split_by_chunk(u64::from(CHUNK_BYTES) - 512, 1024).collect();
-        assert_eq!(slices.len(), 2);
-        assert_eq!((slices[0].chunk.0, slices[0].offset, slices[0].len), (0, CHUNK_BYTES - 512, 512));
-        assert_eq!((slices[1].chunk.0, slices[1].offset, slices[1].len, slices[1].position), (1, 0, 512, 512));
-    }
 
     #[test]
     fn partial_blocks_are_covered_whole() {

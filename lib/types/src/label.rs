@@ -1,19 +1,10 @@
 //! Lists of labels and label selectors as people write them: `tier=gold,site=east`.
 
-use std::collections::BTreeMap;
-
 /// A label, or as a selector also a key with any value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Label {
     pub key: String,
     pub value: Option<String>,
-}
-
-impl Label {
-    /// Whether a volume with these labels is selected.
-    pub fn selects(&self, labels: &BTreeMap<String, String>) -> bool {
-        labels.get(&self.key).is_some_and(|found| self.value.as_ref().is_none_or(|value| value == found))
-    }
 }
 
 /// Splits a list into at least one label. Keys and values are not checked.
@@ -75,12 +66,5 @@ mod tests {
         assert_eq!(parsed(r"a=b\,"), ["a: b,"]);
         assert_eq!(parsed(r"a=b\,,"), ["a: b,"]);
         assert_eq!(parsed(","), [""]);
-    }
-
-    #[test]
-    fn a_selector_without_a_value_matches_any() {
-        let labels = BTreeMap::from([("tier".to_owned(), "gold".to_owned())]);
-        let selects = |text| parse_labels(text).iter().all(|label| label.selects(&labels));
-        assert_eq!(["tier", "tier=gold", "tier=", "tier=gold,site=east"].map(selects), [true, true, false, false]);
     }
 }

@@ -76,8 +76,7 @@ pub use duration_text::{
 };
 pub use flat_map::FlatMap;
 pub use geometry::{
-    BLOCK_BYTES, BLOCKS_PER_CHUNK, BlockIndex, BlockRange, CHUNK_BYTES, ChunkSlice, SECTOR_BYTES, STACK_LAYERS_MAX,
-    split_by_chunk,
+    BLOCK_BYTES, BLOCKS_PER_CHUNK, BlockIndex, BlockRange, CHUNK_BYTES, SECTOR_BYTES, STACK_LAYERS_MAX,
 };
 pub use histogram::Histogram;
 pub use id_set::{IdSet, Numbered};

@@ -154,18 +154,6 @@ impl ClusterView {
         let pg_count = self.pools.get(&pool)?.pg_count;
         Some(PgId { pool, index: place_chunk(placement_key, chunk, pg_count) })
     }
-
-    /// Whether a PG of this pool keeps two copies on one host: then the pool survives the loss of OSDs, but not of hosts.
-    pub fn shares_hosts(&self, pool: PoolId) -> bool {
-        let host = |osd: &OsdId| self.osds.get(osd).map(|o| o.host.as_str());
-        self.pgs.values().filter(|c| c.pg.pool == pool).any(|config| {
-            let mut hosts: Vec<_> = config.members.iter().filter_map(host).collect();
-            let copies = hosts.len();
-            hosts.sort_unstable();
-            hosts.dedup();
-            hosts.len() < copies
-        })
-    }
 }
 
 /// What OSDs keep free for volumes that have their whole size reserved.

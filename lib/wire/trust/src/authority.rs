@@ -71,13 +71,6 @@ pub struct Issued {
     pub authority: Vec<u8>,
 }
 
-impl Issued {
-    /// Returns the CA's certificate in PEM, for HTTPS clients.
-    pub fn authority_pem(&self) -> String {
-        pem_file::section("CERTIFICATE", &self.authority)
-    }
-}
-
 #[derive(Debug)]
 pub struct Authority {
     key: Key,

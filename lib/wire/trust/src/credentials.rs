@@ -194,13 +194,8 @@ impl Credentials {
         tls::server(loaded.verifier(), loaded.key.clone())
     }
 
-    /// The same, but a client may show no certificate at all, as a host does that joins.
-    pub fn open_server_config(&self) -> Arc<ServerConfig> {
-        self.node_server_config(None)
-    }
-
-    /// The same for a metadata node. While it has the new CA's certificate and still trusts the old CA, it also sends
-    /// the cross-certificate.
+    /// The same for a metadata node, where a client may show no certificate at all, as a host does that joins. While the
+    /// node has the new CA's certificate and still trusts the old CA, it also sends the cross-certificate.
     pub fn node_server_config(&self, replacement: Option<&Succession>) -> Arc<ServerConfig> {
         let loaded = self.current();
         let mut key = loaded.key.clone();

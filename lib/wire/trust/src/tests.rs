@@ -59,7 +59,7 @@ fn shake(client: Arc<ClientConfig>, server: Arc<ServerConfig>) -> Result<Option<
 }
 
 fn refusal(client: &Credentials, server: &Credentials) -> Option<Distrust> {
-    let error = shake(client.client_config(Role::Mds), server.open_server_config()).err()?;
+    let error = shake(client.client_config(Role::Mds), server.node_server_config(None)).err()?;
     Some(Distrust::of(&error).expect("about a certificate").clone())
 }
 
@@ -86,7 +86,7 @@ fn a_client_with_a_forged_or_a_copied_certificate_is_refused() {
         let key = CertifiedKey::new(chain.iter().map(|der| der.to_vec().into()).collect(), key);
         let verifier =
             Verifier { cluster: ours.id, authorities: vec![server.authority()], role: None, is_mandatory: true };
-        shake(tls::client(verifier, Some(Arc::new(key))), server.open_server_config()).is_ok()
+        shake(tls::client(verifier, Some(Arc::new(key))), server.node_server_config(None)).is_ok()
     };
     assert!(is_accepted(&real_key, &[&real.certificate, &real.authority]));
     assert!(!is_accepted(&own_key, &[&real.certificate, &real.authority]));
@@ -149,9 +149,9 @@ fn a_token_pins_its_ca_and_a_bad_copy_is_no_token() {
     let server = ours.of(Role::Mds);
     let token = JoinToken::draw(&server, "h2".parse().expect("a name"), vec!["a:1".into(), "[::1]:2".into()]);
     let token = token.expect("drawn");
-    assert_eq!(shake(token.client_config(), server.open_server_config()), Ok(None));
+    assert_eq!(shake(token.client_config(), server.node_server_config(None)), Ok(None));
     assert!(shake(token.client_config(), server.server_config()).is_err());
-    assert!(shake(token.client_config(), Cluster::new(1).of(Role::Mds).open_server_config()).is_err());
+    assert!(shake(token.client_config(), Cluster::new(1).of(Role::Mds).node_server_config(None)).is_err());
     let text = token.encode();
     assert_eq!(text.parse(), Ok(token));
     for at in 0..text.len() {

@@ -217,7 +217,7 @@ mod tests {
             }
 
             let daemon = authority.issue(&holder, 3600, &directory.path().join(role.word())).expect("issued");
-            let (client, server) = (daemon.client_config(role), daemon.open_server_config());
+            let (client, server) = (daemon.client_config(role), daemon.node_server_config(None));
             assert!(connects(client.clone().into(), server.clone().into()).await, "{role}");
             assert!(!connects(presenting(&client, &peer), server.into()).await, "{role}");
             assert!(!connects(client.into(), peer.acceptor().expect("valid")).await, "{role}");
