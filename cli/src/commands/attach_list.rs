@@ -4,6 +4,7 @@ use super::volume::attachment_json;
 use crate::control::Control;
 use crate::error::CliError;
 use crate::output::{Output, Table, note};
+use ashlar_display::text::printable;
 use ashlar_gateway::report::{Client, Report, SLOW_MS, SlowRequest, Traffic, Who};
 use ashlar_types::control::{AttachmentInfo, ControlRequest};
 use ashlar_types::iscsi::{IscsiTarget, TARGETS};
@@ -163,11 +164,6 @@ fn slow_row(disk: &str, client: &Client, request: &SlowRequest) -> [String; 6] {
         if waited.is_empty() { "the gateway".to_owned() } else { waited.join(", ") },
     ]
     .map(|cell| printable(&cell))
-}
-
-/// Clients choose their own names, and must not command the operator's terminal.
-pub(super) fn printable(text: &str) -> String {
-    text.replace(char::is_control, "?")
 }
 
 #[derive(Serialize)]

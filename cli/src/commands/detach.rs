@@ -5,6 +5,7 @@ use crate::control::Control;
 use crate::error::CliError;
 use crate::output::{Output, note};
 use ashlar_deploy::place::Place;
+use ashlar_display::text::printable;
 use ashlar_gateway::report::Who;
 use ashlar_ops::{attachment, iscsi};
 use ashlar_types::DiskName;
@@ -71,7 +72,7 @@ async fn connected(
             lines.extend((count > 0).then(|| format!("{count} over nbd at {gateway}")));
         }
     }
-    let describe = |who: Who| attach_list::printable(&format!("{} over {} at {gateway}", who.peer, who.protocol));
+    let describe = |who: Who| printable(&format!("{} over {} at {gateway}", who.peer, who.protocol));
     lines.extend(clients.into_iter().map(describe));
     lines
 }

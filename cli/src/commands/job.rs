@@ -37,7 +37,7 @@ pub async fn run(control: &Control, command: JobCommand) -> Result<Output, CliEr
                 let gateway = job.gateway.clone().unwrap_or_else(|| "-".to_owned());
                 let volume = job.volume_name.to_string();
                 let (done, size) = (format!("{} %", percent(job)), format_bytes(job.total));
-                let (kind, state) = (kind_word(job.kind).to_owned(), state_word(job.state).to_owned());
+                let (kind, state) = (job.kind.word().to_owned(), state_word(job.state).to_owned());
                 let waits_for = job.trouble.clone().or_else(|| job.waits_for.clone()).unwrap_or_else(|| "-".to_owned());
                 table.row([job.id.to_string(), kind, volume, state, done, size, rate, gateway, waits_for]);
             }
@@ -217,15 +217,6 @@ fn percent(job: &JobInfo) -> u64 {
     job.position.saturating_mul(100).checked_div(job.total).unwrap_or(100)
 }
 
-fn kind_word(kind: JobKind) -> &'static str {
-    match kind {
-        JobKind::Flatten => "flatten",
-        JobKind::Zero => "zero",
-        JobKind::Shrink(_) => "shrink",
-        JobKind::Migrate(_) => "migrate",
-    }
-}
-
 fn state_word(state: JobState) -> &'static str {
     match state {
         JobState::Waiting => "waiting",
@@ -246,7 +237,7 @@ pub fn summary(job: &JobInfo) -> String {
 fn describe(job: &JobInfo, import: Option<&Importing>) -> String {
     let mut text = String::new();
     let _ = writeln!(text, "id          {}", job.id);
-    let _ = writeln!(text, "kind        {}", kind_word(job.kind));
+    let _ = writeln!(text, "kind        {}", job.kind.word());
     let _ = writeln!(text, "volume      {}", job.volume_name);
     if let Some(import) = import {
         let _ = writeln!(text, "import      {}", dependence(import, job.paused));
@@ -289,7 +280,7 @@ pub fn job_json(job: &JobInfo) -> Value {
 fn json_with_source(job: &JobInfo, import: Option<&Importing>) -> Value {
     to_value(JobJson {
         id: job.id.0,
-        kind: kind_word(job.kind),
+        kind: job.kind.word(),
         volume: job.volume_name.clone(),
         state: state_word(job.state),
         position: job.position,

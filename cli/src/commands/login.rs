@@ -4,6 +4,7 @@ use super::prompt;
 use crate::args::LoginArgs;
 use crate::error::CliError;
 use crate::output::{self, Output};
+use ashlar_display::text::printable;
 use ashlar_tenant::{Poll, SessionError, SignedIn, Site};
 use ashlar_volume_api::service::new_id;
 use serde::Serialize;
@@ -90,10 +91,6 @@ async fn with_browser(site: &Site, timeout: Duration) -> Result<String, CliError
 /// The shell evaluates these values, and a server has chosen them.
 fn quoted(value: &str) -> String {
     format!("'{}'", value.replace('\'', r"'\''"))
-}
-
-pub fn printable(text: &str) -> String {
-    text.replace(char::is_control, "?")
 }
 
 #[cfg(test)]

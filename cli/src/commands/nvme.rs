@@ -1,11 +1,11 @@
 //! `ashlar nvme`: subsystems, their permitted hosts, and reservations.
 
-use super::attach_list::printable;
 use super::targets::{self, Listed};
 use crate::args::NvmeCommand;
 use crate::control::Control;
 use crate::error::CliError;
 use crate::output::{Output, Table};
+use ashlar_display::text::printable;
 use ashlar_driver_nvme::Reservations;
 use ashlar_types::Name;
 use ashlar_types::iscsi::IscsiInitiator;

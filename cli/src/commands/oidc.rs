@@ -1,12 +1,12 @@
 //! `ashlar identity oidc`: the OpenID Connect provider, and the roles of its groups.
 
 use super::identity::{refusal, service};
-use super::login::printable;
 use super::prompt;
 use crate::args::{OidcCommand, OidcMappingArgs, OidcSetArgs};
 use crate::control::Control;
 use crate::error::{CliError, reasons};
 use crate::output::{self, Output, Table};
+use ashlar_display::text::printable;
 use ashlar_http_client::https::pem;
 use ashlar_volume_api::core::identity::offices::Office;
 use ashlar_volume_api::core::identity::provider::{self, Mapping, Settings};

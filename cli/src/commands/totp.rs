@@ -1,10 +1,10 @@
 //! `ashlar totp`: the two-factor authentication of the user whom the `OS_*` variables name.
 
-use super::login::printable;
 use super::prompt;
 use crate::args::TotpCommand;
 use crate::error::CliError;
 use crate::output::{self, Output};
+use ashlar_display::text::printable;
 use ashlar_tenant::{Account, SessionError};
 use hyper::Method;
 use serde::de::DeserializeOwned;

@@ -18,6 +18,16 @@ pub enum JobKind {
 }
 
 impl JobKind {
+    /// Its name in output, JSON and metrics.
+    pub fn word(self) -> &'static str {
+        match self {
+            JobKind::Flatten => "flatten",
+            JobKind::Zero => "zero",
+            JobKind::Shrink(_) => "shrink",
+            JobKind::Migrate(_) => "migrate",
+        }
+    }
+
     /// Whether its worker copies what the volume stands on.
     pub fn flattens(self) -> bool {
         matches!(self, JobKind::Flatten | JobKind::Migrate(_))

@@ -5,7 +5,7 @@ use ashlar_health::{Report, Snapshot, is_scrub_overdue};
 use ashlar_metrics::{Labels, Page, seconds};
 use ashlar_types::OsdId;
 use ashlar_types::control::{CacheReport, Fragmentation};
-use ashlar_types::job::{JobKind, JobState};
+use ashlar_types::job::JobState;
 use ashlar_types::scrub::PgScrub;
 use ashlar_types::view::{ClusterView, PgConfig};
 use std::collections::BTreeMap;
@@ -204,7 +204,7 @@ fn scrubs(page: &mut Page, pool: (&'static str, &str), pgs: &[PgScrub]) {
 
 fn jobs(page: &mut Page, Snapshot { jobs, recovery, .. }: &Snapshot) {
     let moves = recovery.jobs.iter().map(|job| ("move", if job.paused { JobState::Paused } else { JobState::Running }));
-    let all: Vec<_> = jobs.iter().map(|job| (kind_name(job.kind), job.state)).chain(moves).collect();
+    let all: Vec<_> = jobs.iter().map(|job| (job.kind.word(), job.state)).chain(moves).collect();
     for kind in ["flatten", "zero", "shrink", "migrate", "move"] {
         for (state, name) in [
             (JobState::Waiting, "waiting"),
@@ -222,13 +222,4 @@ fn jobs(page: &mut Page, Snapshot { jobs, recovery, .. }: &Snapshot) {
     gauge(page, "job_remaining_bytes", "Bytes that volume jobs have yet to process.", &[], bytes);
     let copies = recovery.jobs.iter().map(|job| job.left).sum();
     gauge(page, "recovery_move_remaining_copies", "Copies that drains and similar jobs have yet to move.", &[], copies);
-}
-
-fn kind_name(kind: JobKind) -> &'static str {
-    match kind {
-        JobKind::Flatten => "flatten",
-        JobKind::Zero => "zero",
-        JobKind::Shrink(_) => "shrink",
-        JobKind::Migrate(_) => "migrate",
-    }
 }
