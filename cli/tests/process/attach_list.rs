@@ -19,10 +19,21 @@ pub fn listed(cluster: &Cluster, volume: &str, mut holds: impl FnMut(&Value) -> 
 }
 
 #[test]
+fn the_earlier_name_attach_gives_the_same_list() {
+    let cluster = Cluster::up(&["--osds", "1"]);
+    cluster.volume("a", "8MiB");
+    let new = listed(&cluster, "a", |a| a["clients_complete"] == true);
+    assert_eq!((&new["volume"], cluster.json(&["attach", "list", "a"])), (&json!("a"), json!([new])));
+    assert_eq!(cluster.ok(&["attach", "ls"]), cluster.ok(&["client", "ls"]));
+    for name in ["attach", "client"] {
+        assert_eq!(cluster.ok(&["complete", "--", "ashlar", name, "list", ""]).trim(), "a");
+    }
+}
+
+#[test]
 fn clients_are_listed_with_their_traffic_and_with_what_their_slow_requests_wait_for() {
     let cluster = Cluster::up(&["--osds", "1"]);
     let export = cluster.volume("a", "8MiB");
-    assert_eq!(cluster.ok(&["complete", "--", "ashlar", "client", "list", ""]).trim(), "a");
     cluster.ok(&["volume", "create", "b", "--size", "8MiB"]);
     let socket = crate::vhost::attach(&cluster, &["b"]);
     let mut guest = Guest::on(&socket);
