@@ -9,7 +9,7 @@ use crate::net::{NetEvent, ProcId};
 use crate::plant::Plant;
 use crate::run::Reason;
 use crate::workload::{Request, Workload};
-use ashlar_client::core::{ClientAction, ClientEvent, OUTCOME_UNKNOWN, SessionProgress, VolumeClient};
+use ashlar_client::core::{ClientAction, ClientEvent, SessionProgress, VolumeClient};
 use ashlar_history::{ClientNumber, OpKind, OpRef, SnapshotRef};
 use ashlar_types::control::{ControlError, ControlReply, ControlRequest};
 use ashlar_types::view::ClusterView;
@@ -499,7 +499,7 @@ impl World {
                 (self.aim() == Some(Aim::FullDisk) || self.shape.features.has(Feature::NearlyFull)) && !is_lazy
             }
             // What may be done twice never fails for a migration.
-            BlockError::Medium { detail } if detail == OUTCOME_UNKNOWN => match self.history.kind(op) {
+            BlockError::OutcomeUnknown => match self.history.kind(op) {
                 OpKind::Read => false,
                 OpKind::Write | OpKind::Zero => self.shape.sharers > 1,
                 OpKind::CompareAndWrite => true,

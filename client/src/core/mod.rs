@@ -70,10 +70,6 @@ use router::{Outcome, Router};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// The error detail for a write that must not be repeated, if its reply was lost and its session was cut off until the
-/// volume had migrated.
-pub const OUTCOME_UNKNOWN: &str = "the volume has migrated, and the old pool no longer knows whether this was written";
-
 /// An input to a session.
 #[derive(Clone, Debug)]
 pub enum ClientEvent {
@@ -435,7 +431,7 @@ impl VolumeClient {
         self.requests.forget_unwritten();
         actions.push(ClientAction::ChangedOver(base));
         for part in failed {
-            self.settle(&part, Err(BlockError::Medium { detail: OUTCOME_UNKNOWN.to_owned() }), actions);
+            self.settle(&part, Err(BlockError::OutcomeUnknown), actions);
         }
     }
 

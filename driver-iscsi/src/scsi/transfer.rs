@@ -105,7 +105,7 @@ pub(super) fn failure(error: &BlockError) -> Sense {
         BlockError::NoSpace => (SenseKey::DataProtect, code::SPACE_ALLOCATION_FAILED_WRITE_PROTECT),
         BlockError::ReadOnly => (SenseKey::DataProtect, code::WRITE_PROTECTED),
         BlockError::OutOfRange => (SenseKey::IllegalRequest, code::LBA_OUT_OF_RANGE),
-        BlockError::Medium { .. } => (SenseKey::MediumError, code::UNRECOVERED_READ_ERROR),
+        BlockError::Medium { .. } | BlockError::OutcomeUnknown => (SenseKey::MediumError, code::UNRECOVERED_READ_ERROR),
         BlockError::Written | BlockError::Differs { .. } => (SenseKey::Miscompare, code::MISCOMPARE_DURING_VERIFY),
         BlockError::Fenced | BlockError::ShuttingDown => (SenseKey::NotReady, code::LOGICAL_UNIT_NOT_READY),
     };

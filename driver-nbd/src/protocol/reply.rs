@@ -177,9 +177,11 @@ impl Failure {
             BlockError::ReadOnly => NBD_EPERM,
             BlockError::OutOfRange => return past_the_end(command),
             // ESHUTDOWN would invite the client to reconnect, only to get the same error.
-            BlockError::Fenced | BlockError::Medium { .. } | BlockError::Written | BlockError::Differs { .. } => {
-                NBD_EIO
-            }
+            BlockError::Fenced
+            | BlockError::Medium { .. }
+            | BlockError::OutcomeUnknown
+            | BlockError::Written
+            | BlockError::Differs { .. } => NBD_EIO,
             BlockError::ShuttingDown => NBD_ESHUTDOWN,
         };
         Failure { error: code, message: error.to_string().into() }

@@ -101,7 +101,7 @@ pub fn reply(request: &Request, result: Result<BlockReply, BlockError>) -> Reply
         Err(BlockError::ReadOnly) => Status::WRITE_PROTECTED,
         Err(BlockError::OutOfRange) => Status::LBA_OUT_OF_RANGE,
         Err(BlockError::Medium { .. }) if is_read => Status::UNRECOVERED_READ_ERROR,
-        Err(BlockError::Medium { .. }) => Status::WRITE_FAULT,
+        Err(BlockError::Medium { .. } | BlockError::OutcomeUnknown) => Status::WRITE_FAULT,
         Err(BlockError::Written | BlockError::Fenced | BlockError::ShuttingDown) => Status::INTERNAL_ERROR,
     };
     status.into()

@@ -104,9 +104,12 @@ fn device_errors_reach_the_host_but_a_shutdown_does_not() {
     let target = Target::new();
     let (mut host, write) = (target.connect("nqn.a"), || Command::write(0, &[1; 512]));
     let lost = || BlockError::Medium { detail: String::new() };
-    for (error, command, expected) in
-        [(BlockError::NoSpace, write(), 0x81), (lost(), write(), 0x280), (lost(), Command::read(0, 512), 0x281)]
-    {
+    for (error, command, expected) in [
+        (BlockError::NoSpace, write(), 0x81),
+        (lost(), write(), 0x280),
+        (BlockError::OutcomeUnknown, write(), 0x280),
+        (lost(), Command::read(0, 512), 0x281),
+    ] {
         target.memory.device.fail_with(Some(error));
         assert_eq!(status(&mut host.io, command), expected);
     }

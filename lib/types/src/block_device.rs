@@ -133,6 +133,10 @@ pub enum BlockError {
     Fenced,
     #[error("no good copy of the data is left: {detail}")]
     Medium { detail: String },
+    /// A write that must not be repeated has lost its reply, and its session was cut off until the volume had migrated.
+    /// The range holds either the old data or the new.
+    #[error("the volume has migrated, and the old pool no longer knows whether this was written")]
+    OutcomeUnknown,
     #[error("the range to fill has already been written")]
     Written,
     /// `at`: the first byte, counted from the beginning of the range.

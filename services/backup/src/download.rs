@@ -102,8 +102,8 @@ impl Target {
             return Ok(());
         }
         match self.disk.clear(offset, len).await {
-            // A restore must also replace blocks that are lost.
-            Err(BlockError::Medium { .. }) => self.disk.zero(offset, len).await,
+            // A restore must also replace blocks that are lost, or whose contents are unknown.
+            Err(BlockError::Medium { .. } | BlockError::OutcomeUnknown) => self.disk.zero(offset, len).await,
             cleared => cleared.map(drop),
         }
     }

@@ -89,8 +89,7 @@ fn a_shared_write_fails_only_if_an_answer_was_lost_and_the_old_pool_has_forgotte
         }
         rig.reply(0, refusal(&old, IoStatus::LayerGone, 1));
         rig.step(migrated());
-        let failed =
-            matches!(&rig.completed[..], [(1, Err(BlockError::Medium { detail }))] if detail == OUTCOME_UNKNOWN);
+        let failed = matches!(rig.completed[..], [(1, Err(BlockError::OutcomeUnknown))]);
         assert_eq!((failed, sent_to_new_pool(&mut rig).is_empty()), (shared && is_lost, shared && is_lost));
     }
 }
@@ -104,5 +103,5 @@ fn a_session_whose_capability_has_expired_does_not_wait_for_the_old_pool() {
     rig.step(ClientEvent::LinkUp(OsdId(0)));
     rig.hello_reply(OsdId(0), HelloStatus::Expired);
     assert_eq!(rig.changes.len(), 1);
-    assert!(matches!(rig.completed[..], [(1, Err(BlockError::Medium { .. }))]));
+    assert!(matches!(rig.completed[..], [(1, Err(BlockError::OutcomeUnknown))]));
 }

@@ -180,6 +180,7 @@ fn failures_of_the_device_are_told_in_scsis_words() {
         (BlockError::ReadOnly, SenseKey::DataProtect, 0x2700),
         (BlockError::Fenced, SenseKey::NotReady, 0x0400),
         (BlockError::Medium { detail: String::new() }, SenseKey::MediumError, 0x1100),
+        (BlockError::OutcomeUnknown, SenseKey::MediumError, 0x1100),
     ];
     for (error, key, code) in cases {
         bench.disk.fail_with(Some(error));

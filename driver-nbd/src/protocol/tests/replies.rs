@@ -113,6 +113,7 @@ fn device_errors_map_to_nbd_errors() {
     let cases = [
         (BlockError::NoSpace, Command::Write, NBD_ENOSPC),
         (BlockError::ReadOnly, Command::Write, NBD_EPERM),
+        (BlockError::OutcomeUnknown, Command::Write, NBD_EIO),
         (BlockError::OutOfRange, Command::Write, NBD_ENOSPC),
         (BlockError::OutOfRange, READ, NBD_EINVAL),
         (BlockError::Fenced, Command::Write, NBD_EIO),

@@ -120,7 +120,8 @@ impl Subsystem {
                 self.execute(id, request, false);
             }
             (result, opcode) => {
-                self.usage.media_errors += u64::from(matches!(result, Err(BlockError::Medium { .. })));
+                self.usage.media_errors +=
+                    u64::from(matches!(result, Err(BlockError::Medium { .. } | BlockError::OutcomeUnknown)));
                 if result.is_ok() && matches!(opcode, READ | COMPARE | WRITE) {
                     self.usage.commands[usize::from(opcode == WRITE)] += 1;
                     self.usage.bytes[usize::from(opcode == WRITE)] += request.command.transfer_bytes() as u64;
