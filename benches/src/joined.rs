@@ -69,7 +69,12 @@ mod tests {
 
     impl BlockDevice for Part {
         fn info(&self) -> DeviceInfo {
-            DeviceInfo { size: self.size, read_only: false, description: String::new() }
+            DeviceInfo {
+                size: self.size,
+                sector_size: Default::default(),
+                read_only: false,
+                description: String::new(),
+            }
         }
 
         fn submit(&self, request: BlockRequest, completions: &Arc<dyn Completions>) {

@@ -41,7 +41,7 @@ enum Device {
 
 impl BlockDevice for Device {
     fn info(&self) -> DeviceInfo {
-        DeviceInfo { size: SIZE, read_only: false, description: String::new() }
+        DeviceInfo { size: SIZE, sector_size: Default::default(), read_only: false, description: String::new() }
     }
 
     fn submit(&self, request: BlockRequest, completions: &Arc<dyn Completions>) {

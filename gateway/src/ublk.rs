@@ -172,7 +172,8 @@ fn taken_over() -> Refusal {
 }
 
 fn status(open: &OpenVolume, is_served: bool) -> Status {
-    Status { size: open.size(), sector_size: open.sector_size(), read_only: open.info().read_only, is_served }
+    let info = open.info();
+    Status { size: info.size, sector_size: info.sector_size, read_only: info.read_only, is_served }
 }
 
 async fn receive(stream: &UnixStream) -> io::Result<(Request, Option<OwnedFd>)> {

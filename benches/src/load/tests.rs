@@ -37,7 +37,7 @@ impl Memory {
 
 impl BlockDevice for Memory {
     fn info(&self) -> DeviceInfo {
-        DeviceInfo { size: 0, read_only: false, description: String::new() }
+        DeviceInfo { size: 0, sector_size: Default::default(), read_only: false, description: String::new() }
     }
 
     fn submit(&self, request: BlockRequest, completions: &Arc<dyn Completions>) {

@@ -267,7 +267,12 @@ impl State {
 
 impl BlockDevice for MemoryDevice {
     fn info(&self) -> DeviceInfo {
-        DeviceInfo { size: self.state().size, read_only: self.read_only, description: "a disk in memory".to_owned() }
+        DeviceInfo {
+            size: self.state().size,
+            sector_size: Default::default(),
+            read_only: self.read_only,
+            description: "a disk in memory".to_owned(),
+        }
     }
 
     fn submit(&self, request: BlockRequest, completions: &Arc<dyn Completions>) {

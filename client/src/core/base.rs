@@ -254,7 +254,7 @@ impl Base {
         let op = match read_kind {
             ReadKind::Data => BlockOp::Read { offset: at, len: inside },
             ReadKind::Extents => BlockOp::Extents { offset: at, len: u64::from(inside) },
-            ReadKind::Layers => BlockOp::Layers { offset: at, len: u64::from(inside), with_base: true },
+            ReadKind::Layers => BlockOp::Layers { offset: at, len: u64::from(inside), with_base: true, above: None },
         };
         actions.push(ClientAction::ReadBase { key, op });
         None

@@ -385,7 +385,7 @@ impl Filler {
                 Step::Look => {
                     let offset = tag * chunk_bytes;
                     let len = chunk_bytes.min(size - offset);
-                    BlockOp::Layers { offset, len, with_base: true }
+                    BlockOp::Layers { offset, len, with_base: true, above: None }
                 }
                 Step::Read => {
                     let piece = chunk.pieces.front().expect("a chunk without pieces is done");

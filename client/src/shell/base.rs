@@ -366,7 +366,7 @@ impl BaseDisk {
         state.mapping.insert(chunk, Vec::new());
         let tag = state.tag(Asked::Map { chunk, stack });
         drop(state);
-        self.ask(tag, BlockOp::Layers { offset: at, len, with_base: false });
+        self.ask(tag, BlockOp::Layers { offset: at, len, with_base: false, above: None });
         true
     }
 

@@ -281,7 +281,7 @@ impl Disk {
     }
 
     pub fn sector_size(&self) -> SectorSize {
-        self.inner.device.sector_size()
+        self.inner.device.info().sector_size
     }
 
     async fn run(&self, op: BlockOp) -> Answer {
@@ -290,15 +290,11 @@ impl Disk {
         {
             Box::pin(allowance.lock().await.take(data.len() as u64, || room(cluster, name))).await?;
         }
-        self.run_by(op, |request, completions| self.inner.device.submit(request, completions)).await
-    }
-
-    async fn run_by(&self, op: BlockOp, submit: impl FnOnce(BlockRequest, &Arc<dyn Completions>)) -> Answer {
         let tag = self.inner.last_tag.fetch_add(1, Ordering::Relaxed) + 1;
         let (answer, answered) = oneshot::channel();
         self.inner.replies.waiting.lock().unwrap_or_else(PoisonError::into_inner).insert(tag, answer);
         let completions: Arc<dyn Completions> = self.inner.replies.clone();
-        submit(BlockRequest { tag, op }, &completions);
+        self.inner.device.submit(BlockRequest { tag, op }, &completions);
         answered.await.unwrap_or(Err(BlockError::ShuttingDown))
     }
 
@@ -333,7 +329,7 @@ impl Disk {
 
     /// Which layer has what, of the beginning of the range at least. `with_base`: also of those that the disk stands on, as a clone.
     pub async fn layers(&self, offset: u64, len: u64, with_base: bool) -> Result<Vec<LayerExtent>, BlockError> {
-        match self.run(BlockOp::Layers { offset, len, with_base }).await? {
+        match self.run(BlockOp::Layers { offset, len, with_base, above: None }).await? {
             BlockReply::Layers(extents) => Ok(extents),
             _ => unreachable!("a question for layers is answered with some"),
         }
@@ -342,8 +338,7 @@ impl Disk {
     /// Like [`Disk::layers`], but blocks that are in no layer newer than `above` may be reported as in no layer. The
     /// cost then follows the changes since that layer was frozen.
     pub async fn changes(&self, offset: u64, len: u64, above: LayerId) -> Result<Vec<LayerExtent>, BlockError> {
-        let (op, device) = (BlockOp::Layers { offset, len, with_base: false }, &self.inner.device);
-        match self.run_by(op, |request, completions| device.submit_changes(above, request, completions)).await? {
+        match self.run(BlockOp::Layers { offset, len, with_base: false, above: Some(above) }).await? {
             BlockReply::Layers(extents) => Ok(extents),
             _ => unreachable!("a question for layers is answered with some"),
         }

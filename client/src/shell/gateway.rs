@@ -488,16 +488,8 @@ impl BlockDevice for OpenVolume {
         self.volume.info()
     }
 
-    fn sector_size(&self) -> SectorSize {
-        self.volume.sector_size()
-    }
-
     fn submit(&self, request: BlockRequest, completions: &Arc<dyn Completions>) {
         self.volume.submit(request, completions);
-    }
-
-    fn submit_changes(&self, above: ashlar_types::LayerId, request: BlockRequest, completions: &Arc<dyn Completions>) {
-        self.volume.submit_changes(above, request, completions);
     }
 
     fn tell_waits(&self) {

@@ -316,7 +316,7 @@ impl Volume {
     pub(super) async fn is_accepted(&self) -> bool {
         let (sender, mut replies) = mpsc::unbounded_channel();
         let completions: Arc<dyn Completions> = Arc::new(ToChannel(sender));
-        let op = BlockOp::Layers { offset: 0, len: 1, with_base: false };
+        let op = BlockOp::Layers { offset: 0, len: 1, with_base: false, above: None };
         self.submit(BlockRequest { tag: 0, op }, &completions);
         drop(completions);
         !matches!(replies.recv().await, None | Some((_, Err(BlockError::Fenced | BlockError::ShuttingDown))))
@@ -390,39 +390,16 @@ impl Volume {
         self.commands.send(Command::Close { deadline: Instant::now() + timeout, closed }).ok()?;
         reply.await.ok()
     }
-}
 
-impl BlockDevice for Volume {
-    fn info(&self) -> DeviceInfo {
-        let size = self.size();
-        DeviceInfo {
-            size,
-            read_only: self.shared.read_only,
-            description: format!("Ashlar {}, {}", describe(&self.shared.name), format_bytes(size)),
-        }
-    }
-
-    fn sector_size(&self) -> SectorSize {
-        self.sector_size
-    }
-
-    /// Puts the request into the engine's queue, which is bounded only by what the callers keep in flight.
-    fn submit(&self, request: BlockRequest, completions: &Arc<dyn Completions>) {
-        polling::note_activity();
-        let tag = request.tag;
-        if self.commands.send(Command::Submit(request, completions.clone())).is_err() {
-            completions.complete(tag, Err(BlockError::ShuttingDown));
-        }
-    }
-
-    fn submit_changes(&self, above: LayerId, request: BlockRequest, completions: &Arc<dyn Completions>) {
-        let is_valid = |offset: u64, len: u64| {
-            len > 0 && offset.checked_add(len).is_some_and(|end| end <= self.size()) && !self.is_fenced()
-        };
-        let (offset, len) = match request.op {
-            BlockOp::Layers { offset, len, .. } if is_valid(offset, len) => (offset, len),
-            _ => return self.submit(request, completions),
-        };
+    /// Answers a query for the layers above `above` from a second session, or else from this one.
+    fn query_changes(
+        &self,
+        above: LayerId,
+        offset: u64,
+        len: u64,
+        request: BlockRequest,
+        completions: &Arc<dyn Completions>,
+    ) {
         let (changes, commands, completions) = (self.changes.clone(), self.commands.clone(), completions.clone());
         self.runtime.spawn(async move {
             let tag = request.tag;
@@ -437,6 +414,34 @@ impl BlockDevice for Volume {
                 completions.complete(tag, Err(BlockError::ShuttingDown));
             }
         });
+    }
+}
+
+impl BlockDevice for Volume {
+    fn info(&self) -> DeviceInfo {
+        let size = self.size();
+        DeviceInfo {
+            size,
+            sector_size: self.sector_size,
+            read_only: self.shared.read_only,
+            description: format!("Ashlar {}, {}", describe(&self.shared.name), format_bytes(size)),
+        }
+    }
+
+    /// Puts the request into the engine's queue, which is bounded only by what the callers keep in flight.
+    fn submit(&self, request: BlockRequest, completions: &Arc<dyn Completions>) {
+        if let BlockOp::Layers { offset, len, above: Some(above), .. } = request.op
+            && len > 0
+            && offset.checked_add(len).is_some_and(|end| end <= self.size())
+            && !self.is_fenced()
+        {
+            return self.query_changes(above, offset, len, request, completions);
+        }
+        polling::note_activity();
+        let tag = request.tag;
+        if self.commands.send(Command::Submit(request, completions.clone())).is_err() {
+            completions.complete(tag, Err(BlockError::ShuttingDown));
+        }
     }
 
     fn tell_waits(&self) {

@@ -20,8 +20,8 @@ async fn closing_a_volume_fails_its_pending_query_for_changes() {
     setup.mds.hang();
     let results = Arc::new(Results::default());
     let completions: Arc<dyn Completions> = results.clone();
-    let op = BlockOp::Layers { offset: 0, len: MIB, with_base: false };
-    volume.submit_changes(LayerId(3), BlockRequest { tag: 1, op }, &completions);
+    let op = BlockOp::Layers { offset: 0, len: MIB, with_base: false, above: Some(LayerId(3)) };
+    volume.submit(BlockRequest { tag: 1, op }, &completions);
     assert!(volume.close(PATIENCE).await.is_some());
     // The runtime has one thread, so this runs every task that the close has woken.
     for _ in 0..10 {

@@ -5,7 +5,7 @@ use super::sense::{Sense, SenseKey, code};
 use super::state::State;
 use super::task::{Plan, Task};
 use super::{Cdb, Concern, Identity, Nexus, NexusId, PortGroup, Reservations, Reset, Response, inquiry};
-use ashlar_types::{DeviceInfo, SectorSize};
+use ashlar_types::DeviceInfo;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 
@@ -40,13 +40,8 @@ pub(super) struct Call<'a> {
 }
 
 impl LogicalUnit {
-    pub fn new(
-        identity: Identity,
-        reservations: Reservations,
-        info: &DeviceInfo,
-        sector_size: SectorSize,
-    ) -> LogicalUnit {
-        let block_bytes = sector_size.bytes();
+    pub fn new(identity: Identity, reservations: Reservations, info: &DeviceInfo) -> LogicalUnit {
+        let block_bytes = info.sector_size.bytes();
         let state = State::new(identity, reservations, info, block_bytes);
         let (state, restrictions, resets) = (Mutex::new(state), AtomicU64::new(0), AtomicU64::new(0));
         LogicalUnit { unit: Arc::new(Unit { block_bytes, state, restrictions, resets }) }

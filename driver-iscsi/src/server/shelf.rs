@@ -374,8 +374,7 @@ impl Shelf {
         }
         let opened = self.targets.open(name).await?;
         let naa = opened.identity.naa;
-        let (info, sector_size) = (opened.device.info(), opened.device.sector_size());
-        let unit = LogicalUnit::new(opened.identity, opened.reservations, &info, sector_size);
+        let unit = LogicalUnit::new(opened.identity, opened.reservations, &opened.device.info());
         let disk = Disk { device: opened.device, tenure: opened.tenure };
         unit.set_here(disk.is_here());
         let target = Arc::new(OpenTarget {

@@ -77,7 +77,6 @@ pub struct Offer {
     /// The canonical one, which need not be the one that was asked for.
     pub name: String,
     pub device: DeviceInfo,
-    pub sector_size: SectorSize,
     pub is_resizable: bool,
     /// Announces a size that no device exceeds. Requests are still checked against the real one.
     pub is_unbounded: bool,
@@ -92,9 +91,9 @@ impl Offer {
 
     /// The minimum block size. NBD has no other way to announce a sector size.
     pub(super) fn block_size_min(&self) -> u32 {
-        match self.sector_size {
+        match self.device.sector_size {
             SectorSize::Bytes512 => BLOCK_SIZE_MIN,
-            SectorSize::Bytes4096 => self.sector_size.bytes(),
+            SectorSize::Bytes4096 => self.device.sector_size.bytes(),
         }
     }
 }

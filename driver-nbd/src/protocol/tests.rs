@@ -19,15 +19,9 @@ fn hex(text: &str) -> Vec<u8> {
 }
 
 fn disk(read_only: bool) -> Offer {
-    let device = DeviceInfo { size: 0x10_0000, read_only, description: "a disk".to_owned() };
-    Offer {
-        name: "d".to_owned(),
-        device,
-        sector_size: SectorSize::Bytes512,
-        is_unbounded: false,
-        is_resizable: false,
-        snapshots: Vec::new(),
-    }
+    let device =
+        DeviceInfo { size: 0x10_0000, sector_size: SectorSize::Bytes512, read_only, description: "a disk".to_owned() };
+    Offer { name: "d".to_owned(), device, is_unbounded: false, is_resizable: false, snapshots: Vec::new() }
 }
 
 fn style(headers: Headers, contexts: &[Context]) -> ReplyStyle {
@@ -473,7 +467,8 @@ fn a_resizable_export_says_so_and_takes_a_size_beyond_its_end() {
 
 #[test]
 fn large_sectors_are_announced_to_all_clients_and_enforced_on_those_that_asked() {
-    let offer = Offer { sector_size: SectorSize::Bytes4096, ..disk(false) };
+    let offer =
+        Offer { device: DeviceInfo { sector_size: SectorSize::Bytes4096, ..disk(false).device }, ..disk(false) };
     for (wanted, is_enforced) in [(vec![0, 1, 0, 3], true), (vec![0, 0], false)] {
         let (mut session, _) = haggling(3);
         let (_, out) = opened(&mut session, NBD_OPT_GO, &[string("d"), wanted].concat(), &offer);

@@ -86,10 +86,9 @@ pub trait Export: Send + Sync {
 }
 
 pub(super) fn offer(export: &dyn Export, snapshots: Vec<Snapshot>) -> Offer {
-    let device = export.device();
-    let (device, sector_size) = (device.info(), device.sector_size());
+    let device = export.device().info();
     let (is_resizable, is_unbounded) = (export.is_resizable(), export.is_unbounded());
-    Offer { name: export.name(), device, sector_size, is_resizable, is_unbounded, snapshots }
+    Offer { name: export.name(), device, is_resizable, is_unbounded, snapshots }
 }
 
 /// What is known of a client, by the kernel's word or a verified certificate's.

@@ -318,8 +318,10 @@ fn operation(request: &Request) -> BlockOp {
         Command::WriteZeroes { keep_allocated } => BlockOp::WriteZeroes { offset, len, keep_allocated },
         Command::BlockStatus { by_layers: false, .. } => BlockOp::Extents { offset, len },
         // QEMU repeatedly requests one extent of the whole remaining range, which must not be scanned each time.
-        Command::BlockStatus { one: true, .. } => BlockOp::Layers { offset, len: len.min(1 << 32), with_base: true },
-        Command::BlockStatus { .. } => BlockOp::Layers { offset, len, with_base: true },
+        Command::BlockStatus { one: true, .. } => {
+            BlockOp::Layers { offset, len: len.min(1 << 32), with_base: true, above: None }
+        }
+        Command::BlockStatus { .. } => BlockOp::Layers { offset, len, with_base: true, above: None },
         Command::Write | Command::Resize => unreachable!("{request:?} is not for the device as it is"),
     }
 }

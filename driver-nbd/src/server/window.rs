@@ -91,10 +91,10 @@ impl Window {
         matches!(request.command, Command::Read { .. }) && !self.style.may_fragment(request)
     }
 
-    pub fn submit(&self, slot: u32, request: &Request, op: BlockOp) {
+    pub fn submit(&self, slot: u32, request: &Request, mut op: BlockOp) {
         let mut state = self.state();
-        match (request.command, &op) {
-            (command, &BlockOp::Read { offset, len }) => {
+        match (request.command, &mut op) {
+            (command, &mut BlockOp::Read { offset, len }) => {
                 let may_fragment = command != Command::Cache && self.style.may_fragment(request);
                 state.deferred.push_back(DeferredRead { slot, offset, len, may_fragment, slices: None });
                 return self.start_deferred(&mut state);
@@ -107,10 +107,8 @@ impl Window {
                 state.deferred = deferred;
                 before.iter().for_each(|read| self.start(&mut state, read, read.len));
             }
-            (Command::BlockStatus { contexts, .. }, _) => {
-                if let Some(above) = contexts.oldest_snapshot(&self.style.contexts) {
-                    return self.device.submit_changes(above, BlockRequest { tag: slot.into(), op }, &self.completions);
-                }
+            (Command::BlockStatus { contexts, .. }, BlockOp::Layers { above, .. }) => {
+                *above = contexts.oldest_snapshot(&self.style.contexts);
             }
             _ => {}
         }

@@ -92,11 +92,15 @@ fn mutate(dice: &mut Dice, bytes: &mut Vec<u8>) {
 
 /// Plays the shell for one conversation. Returns how many requests it was given.
 fn converse(dice: &mut Dice, mut sent: &[u8]) -> u64 {
-    let info = DeviceInfo { size: MIB, read_only: dice.below(4) == 0, description: "a disk".to_owned() };
+    let info = DeviceInfo {
+        size: MIB,
+        sector_size: SectorSize::Bytes512,
+        read_only: dice.below(4) == 0,
+        description: "a disk".to_owned(),
+    };
     let offer = Offer {
         name: "disk".to_owned(),
         device: info.clone(),
-        sector_size: SectorSize::Bytes512,
         is_unbounded: false,
         is_resizable: false,
         snapshots: Vec::new(),

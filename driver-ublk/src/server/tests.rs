@@ -47,7 +47,7 @@ struct Device(Mutex<Vec<BlockOp>>);
 
 impl BlockDevice for Device {
     fn info(&self) -> DeviceInfo {
-        DeviceInfo { size: 1 << 30, read_only: false, description: String::new() }
+        DeviceInfo { size: 1 << 30, sector_size: Default::default(), read_only: false, description: String::new() }
     }
 
     fn submit(&self, request: BlockRequest, _: &Arc<dyn Completions>) {

@@ -51,10 +51,14 @@ pub struct Session {
 impl Session {
     pub fn new(device: Arc<dyn BlockDevice>, serial: Serial, poll_timeout: Duration) -> Session {
         let (info, inbox) = (device.info(), Arc::new(Inbox::default()));
-        let sector_size = device.sector_size();
         Session {
             device,
-            config: Config { size: info.size, sector_size, read_only: info.read_only, writeback: false },
+            config: Config {
+                size: info.size,
+                sector_size: info.sector_size,
+                read_only: info.read_only,
+                writeback: false,
+            },
             vrings: Vec::new(),
             flight: Flight::default(),
             phase: Phase::Serving,

@@ -21,7 +21,7 @@ struct Null;
 
 impl BlockDevice for Null {
     fn info(&self) -> DeviceInfo {
-        DeviceInfo { size: MIB, read_only: false, description: String::new() }
+        DeviceInfo { size: MIB, sector_size: Default::default(), read_only: false, description: String::new() }
     }
 
     fn submit(&self, request: BlockRequest, completions: &Arc<dyn Completions>) {

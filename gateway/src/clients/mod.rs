@@ -8,7 +8,7 @@ pub use totals::{Totals, Transfers};
 
 use crate::report::{Report, SLOW_MS, Who};
 use ashlar_types::control::ControlRequest;
-use ashlar_types::{BlockDevice, BlockError, BlockReply, BlockRequest, Completions, DeviceInfo, SectorSize, Wait};
+use ashlar_types::{BlockDevice, BlockError, BlockReply, BlockRequest, Completions, DeviceInfo, Wait};
 use ashlar_wire_control::ControlClient;
 use ledger::Ledger;
 use std::collections::BTreeMap;
@@ -170,18 +170,8 @@ impl Clients {
 }
 
 impl Meter {
+    /// Enters a request in the ledger, and submits it with the ledger's tag.
     fn forward(&self, device: &Arc<dyn BlockDevice>, request: BlockRequest, completions: &Arc<dyn Completions>) {
-        device.submit(self.begin(device, request, completions), &self.completions);
-    }
-
-    /// Enters a request in the ledger, and returns it with the ledger's tag.
-    #[inline]
-    fn begin(
-        &self,
-        device: &Arc<dyn BlockDevice>,
-        request: BlockRequest,
-        completions: &Arc<dyn Completions>,
-    ) -> BlockRequest {
         let mut state = lock(&self.account.state);
         if !state.device.as_ref().is_some_and(|known| std::ptr::addr_eq(known.as_ptr(), Arc::as_ptr(device))) {
             state.device = Some(Arc::downgrade(device));
@@ -193,7 +183,7 @@ impl Meter {
             lock(&self.clients.busy).push(Arc::downgrade(&self.account));
             self.clients.got_busy.notify_one();
         }
-        BlockRequest { tag, op: request.op }
+        device.submit(BlockRequest { tag, op: request.op }, &self.completions);
     }
 }
 
@@ -214,17 +204,8 @@ impl BlockDevice for Metered {
         self.device.info()
     }
 
-    fn sector_size(&self) -> SectorSize {
-        self.device.sector_size()
-    }
-
     fn submit(&self, request: BlockRequest, completions: &Arc<dyn Completions>) {
         self.meter.forward(&self.device, request, completions);
-    }
-
-    fn submit_changes(&self, above: ashlar_types::LayerId, request: BlockRequest, completions: &Arc<dyn Completions>) {
-        let request = self.meter.begin(&self.device, request, completions);
-        self.device.submit_changes(above, request, &self.meter.completions);
     }
 }
 
@@ -274,7 +255,7 @@ mod tests {
 
     impl BlockDevice for StalledDevice {
         fn info(&self) -> DeviceInfo {
-            DeviceInfo { size: 0, read_only: true, description: String::new() }
+            DeviceInfo { size: 0, sector_size: Default::default(), read_only: true, description: String::new() }
         }
 
         fn submit(&self, request: BlockRequest, completions: &Arc<dyn Completions>) {

@@ -7,9 +7,7 @@
 
 use ashlar_client::OpenVolume;
 use ashlar_types::qos::Limits;
-use ashlar_types::{
-    BlockDevice, BlockError, BlockOp, BlockReply, BlockRequest, Completions, DeviceInfo, SectorSize, Wait,
-};
+use ashlar_types::{BlockDevice, BlockError, BlockOp, BlockReply, BlockRequest, Completions, DeviceInfo, Wait};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// The size of the largest NBD write.
@@ -32,10 +30,6 @@ impl BlockDevice for ZeroSplitter {
         self.0.info()
     }
 
-    fn sector_size(&self) -> SectorSize {
-        self.0.sector_size()
-    }
-
     fn submit(&self, request: BlockRequest, completions: &Arc<dyn Completions>) {
         let (offset, len) = match request.op {
             BlockOp::WriteZeroes { offset, len, keep_allocated: true } if len > PIECE_BYTES && self.is_limited() => {
@@ -54,10 +48,6 @@ impl BlockDevice for ZeroSplitter {
                 BlockOp::WriteZeroes { offset: offset + done, len: piece_bytes.min(len - done), keep_allocated: true };
             self.0.submit(BlockRequest { tag, op }, &whole);
         }
-    }
-
-    fn submit_changes(&self, above: ashlar_types::LayerId, request: BlockRequest, completions: &Arc<dyn Completions>) {
-        self.0.submit_changes(above, request, completions);
     }
 
     fn tell_waits(&self) {

@@ -62,7 +62,7 @@ async fn load(targets: &Targets, name: &str, take: bool) -> Result<Loaded, Refus
             reservations,
             namespace_id: namespace_id(targets.portal.cluster(), record.volume),
             size: info.size,
-            sector_size: device.sector_size(),
+            sector_size: info.sector_size,
             is_read_only: info.read_only,
             discovery: Vec::new(),
         };

@@ -2,7 +2,7 @@
 //! owner until they need the data, so all devices of a target take their size from one [`TargetVolume`].
 
 use ashlar_client::{OpenVolume, Placement};
-use ashlar_types::{BlockDevice, BlockError, BlockRequest, Completions, DeviceInfo, SectorSize};
+use ashlar_types::{BlockDevice, BlockError, BlockRequest, Completions, DeviceInfo};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Instant;
 
@@ -21,7 +21,6 @@ struct State {
 pub struct Observation {
     pub asked: Instant,
     pub info: DeviceInfo,
-    pub sector_size: SectorSize,
     pub is_here: bool,
 }
 
@@ -74,10 +73,6 @@ impl Device {
 impl BlockDevice for Device {
     fn info(&self) -> DeviceInfo {
         self.volume.open().map_or_else(|| self.volume.state().seen.info.clone(), |open| open.info())
-    }
-
-    fn sector_size(&self) -> SectorSize {
-        self.volume.state().seen.sector_size
     }
 
     fn submit(&self, request: BlockRequest, completions: &Arc<dyn Completions>) {

@@ -159,8 +159,7 @@ impl Targets {
         if open.policy().is_exclusive() {
             return Err(TargetError::NotAuthorized);
         }
-        let (info, sector_size) = (open.info(), open.sector_size());
-        Ok((Observation { asked: Instant::now(), info, sector_size, is_here: true }, open))
+        Ok((Observation { asked: Instant::now(), info: open.info(), is_here: true }, open))
     }
 
     /// Does nothing if another change comes first.
@@ -184,10 +183,7 @@ impl Targets {
     async fn observe(&self, target: &IscsiTarget) -> Result<Observation, TargetError> {
         let (asked, is_here) = (Instant::now(), target.is_at(&self.portal.name));
         match ashlar_ops::volume(&self.portal.control, &target.volume_name).await {
-            Ok(volume) => {
-                let (info, sector_size) = (device_info(&volume), volume.properties.sector_size);
-                Ok(Observation { asked, info, sector_size, is_here })
-            }
+            Ok(volume) => Ok(Observation { asked, info: device_info(&volume), is_here }),
             Err(ControlClientError::Refused(ControlError::NotFound { .. })) => Err(TargetError::NotFound),
             Err(error) => Err(TargetError::unavailable(error)),
         }
@@ -276,7 +272,8 @@ fn key(prefix: &str, target: &str) -> String {
 
 fn device_info(volume: &VolumeInfo) -> DeviceInfo {
     let read_only = volume.attachments.iter().any(|a| a.name.snapshot.is_none() && a.read_only);
-    DeviceInfo { size: volume.size, read_only, description: format!("Ashlar volume {}", volume.name) }
+    let sector_size = volume.properties.sector_size;
+    DeviceInfo { size: volume.size, sector_size, read_only, description: format!("Ashlar volume {}", volume.name) }
 }
 
 /// Whether a change lost against another one, or its outcome is unknown.

@@ -10,6 +10,8 @@ use std::sync::Arc;
 pub struct DeviceInfo {
     /// Bytes; a multiple of 512. Read it again after a resize.
     pub size: u64,
+    /// The sector size that front ends announce. The device still accepts any alignment.
+    pub sector_size: SectorSize,
     pub read_only: bool,
     /// One line for people.
     pub description: String,
@@ -66,6 +68,9 @@ pub enum BlockOp {
         len: u64,
         /// Whether what is in no layer of its own is looked for in what the device stands on.
         with_base: bool,
+        /// The caller needs only the layers with a higher id. The device may report all other blocks as in no layer, so
+        /// that the cost follows the changes since this layer was frozen.
+        above: Option<LayerId>,
     },
 }
 
@@ -196,19 +201,8 @@ pub trait Completions: Send + Sync {
 pub trait BlockDevice: Send + Sync {
     fn info(&self) -> DeviceInfo;
 
-    /// The sector size that front ends announce. It never changes, and the device still accepts any alignment.
-    fn sector_size(&self) -> SectorSize {
-        SectorSize::Bytes512
-    }
-
     /// Never blocks. The caller bounds how much it has in flight.
     fn submit(&self, request: BlockRequest, completions: &Arc<dyn Completions>);
-
-    /// Submits a [`BlockOp::Layers`] whose caller needs only the layers with a higher id than `above`. The device may
-    /// report all other blocks as in no layer, so that the cost follows the changes since that layer was frozen.
-    fn submit_changes(&self, _above: LayerId, request: BlockRequest, completions: &Arc<dyn Completions>) {
-        self.submit(request, completions);
-    }
 
     /// Has [`Completions::waits`] called soon for each request under way, if the device knows. Never blocks. Requests pay nothing for
     /// this until somebody asks.

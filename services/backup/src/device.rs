@@ -6,7 +6,7 @@ use crate::repository::PieceAt;
 use crate::{BackupInfo, Repository, RepositoryError};
 use ashlar_types::{
     BlockDevice, BlockError, BlockOp, BlockReply, BlockRequest, Completions, DeviceInfo, Extent, LayerExtent, LayerId,
-    LayerPlace, SectorSize,
+    LayerPlace,
 };
 use bytes::Bytes;
 use quick_cache::sync::Cache;
@@ -110,13 +110,10 @@ impl BlockDevice for BackupDevice {
         let Contents { backup, manifest, .. } = &*self.0;
         DeviceInfo {
             size: manifest.size,
+            sector_size: backup.sector_size,
             read_only: true,
             description: format!("backup {} of {}", backup.id, backup.volume),
         }
-    }
-
-    fn sector_size(&self) -> SectorSize {
-        self.0.backup.sector_size
     }
 
     fn submit(&self, BlockRequest { tag, op }: BlockRequest, completions: &Arc<dyn Completions>) {

@@ -14,8 +14,12 @@ fuzz_target!(|data: &[u8]| {
     let (piece, mut lacks_tls) = (usize::from(choice & 0x7f) + 1, choice & 0x80 != 0);
     let offer = Offer {
         name: "disk".to_owned(),
-        device: DeviceInfo { size: 1 << 20, read_only: piece.is_multiple_of(5), description: "a disk".to_owned() },
-        sector_size: if piece.is_multiple_of(7) { SectorSize::Bytes4096 } else { SectorSize::Bytes512 },
+        device: DeviceInfo {
+            size: 1 << 20,
+            sector_size: if piece.is_multiple_of(7) { SectorSize::Bytes4096 } else { SectorSize::Bytes512 },
+            read_only: piece.is_multiple_of(5),
+            description: "a disk".to_owned(),
+        },
         is_unbounded: false,
         is_resizable: piece.is_multiple_of(3),
         snapshots: (0..10).map(|number| Snapshot { name: format!("s{number}"), layer: LayerId(number) }).collect(),

@@ -17,11 +17,15 @@ fuzz_target!(|data: &[u8]| {
     let selected = if headers == Headers::Simple { 0 } else { usize::from(choice >> 2 & 3) };
     let contexts = [Context::Allocation, Context::Depth, Context::ChangedSince(LayerId(1))][..selected].to_vec();
     let style = ReplyStyle { headers, contexts };
-    let device = DeviceInfo { size: SIZE, read_only: choice & 16 != 0, description: String::new() };
+    let device = DeviceInfo {
+        size: SIZE,
+        sector_size: SectorSize::Bytes512,
+        read_only: choice & 16 != 0,
+        description: String::new(),
+    };
     let offer = Offer {
         name: "disk".to_owned(),
         device,
-        sector_size: SectorSize::Bytes512,
         is_unbounded: false,
         is_resizable: choice & 32 != 0,
         snapshots: Vec::new(),

@@ -92,7 +92,7 @@ fuzz_target!(|data: &[u8]| {
         target_name: "iqn.a:t".to_owned(),
         groups: vec![PortGroup { id: 1, access: Access::ActiveOptimized, ports: vec![TargetPort(1)] }],
     };
-    let unit = LogicalUnit::new(identity, Reservations::default(), &disk.info(), disk.sector_size());
+    let unit = LogicalUnit::new(identity, Reservations::default(), &disk.info());
     let nexuses = ["iqn.a:i", "iqn.a:j"].map(|name| {
         let initiator = InitiatorPort { name: name.to_owned(), isid: [0x40; 6] };
         unit.join(Nexus { initiator, port: TargetPort(1) })

@@ -55,7 +55,7 @@ impl Scan {
         if len == 0 || std::mem::replace(&mut self.is_in_flight, true) {
             return None;
         }
-        Some(BlockOp::Layers { offset, len, with_base: true })
+        Some(BlockOp::Layers { offset, len, with_base: true, above: None })
     }
 
     pub(super) fn on_reply(&mut self, result: Result<BlockReply, BlockError>) {

@@ -58,7 +58,7 @@ impl Rig {
 
     fn work(&mut self, op: BlockOp) -> Result<BlockReply, BlockError> {
         match op {
-            BlockOp::Layers { offset, len, with_base: true } => {
+            BlockOp::Layers { offset, len, with_base: true, above: None } => {
                 let range = Rig::range(offset, len);
                 let extents = |at: usize| {
                     let (block, start) = (self.blocks[at], at as u64 * BLOCK);

@@ -158,7 +158,7 @@ impl Requests {
             }
             BlockOp::WriteZeroes { offset, len, keep_allocated: true } => (Work::WriteZeroes, offset, len),
             BlockOp::Extents { offset, len } => (Work::Extents { found: Vec::new() }, offset, len),
-            BlockOp::Layers { offset, len, with_base } => {
+            BlockOp::Layers { offset, len, with_base, .. } => {
                 let unwritten = (!with_base || self.base.is_none()).then(Unwritten::default);
                 let work = LayersWork {
                     with_base,

@@ -9,7 +9,7 @@ const CHUNK: u64 = CHUNK_BYTES as u64;
 const TIB: u64 = 1 << 40;
 
 fn ask(rig: &mut Rig, len: u64) {
-    rig.submit(1, BlockOp::Layers { offset: 0, len, with_base: true });
+    rig.submit(1, BlockOp::Layers { offset: 0, len, with_base: true, above: None });
 }
 
 fn asked(rig: &mut Rig) -> Vec<IoRequest> {
@@ -144,11 +144,11 @@ fn what_a_clone_does_not_have_is_asked_of_its_base_below_its_own_layers() {
     let request = asked(&mut rig).pop().expect("sent");
     answer(&mut rig, &request, vec![run(1, Some(1), true), run(255, None, false)], None);
     let (key, op) = rig.base_reads.pop().expect("asked");
-    assert!(matches!(op, BlockOp::Layers { offset: 4096, len: 4096, with_base: true }), "{op:?}");
+    assert!(matches!(op, BlockOp::Layers { offset: 4096, len: 4096, with_base: true, above: None }), "{op:?}");
     let reply = BlockReply::Layers(vec![in_layer(4096, 2, 3)]);
     rig.step(ClientEvent::BaseRead { key, result: Ok(reply) });
     assert_eq!(answered(&mut rig), [in_layer(4096, 7, 1), in_layer(4096, 2, 5), in_none(MIB - 8192)]);
-    rig.submit(1, BlockOp::Layers { offset: 0, len: MIB, with_base: false });
+    rig.submit(1, BlockOp::Layers { offset: 0, len: MIB, with_base: false, above: None });
     let request = asked(&mut rig).pop().expect("sent");
     answer(&mut rig, &request, vec![run(1, Some(1), true), run(255, None, false)], None);
     assert_eq!(answered(&mut rig), [in_layer(4096, 7, 1), in_none(MIB - 4096)]);

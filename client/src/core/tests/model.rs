@@ -222,7 +222,7 @@ impl Run {
                 let with_base = self.random.one_in(2);
                 let op = match self.random.below(2) {
                     0 => BlockOp::Extents { offset, len },
-                    _ => BlockOp::Layers { offset, len, with_base },
+                    _ => BlockOp::Layers { offset, len, with_base, above: None },
                 };
                 (op, Expected::Extents { len })
             }
@@ -341,7 +341,7 @@ impl Run {
                 assert!(offset + len <= self.base.len() as u64, "inside the base");
                 BlockReply::Extents(vec![Extent { len, allocated: true, zero: false }])
             }
-            BlockOp::Layers { offset, len, with_base } => {
+            BlockOp::Layers { offset, len, with_base, .. } => {
                 assert!(offset + len <= self.base.len() as u64 && with_base, "inside the base");
                 let layer = Some(LayerPlace { id: LayerId(1), depth: 0 });
                 BlockReply::Layers(vec![LayerExtent { len, layer, has_data: true }])

@@ -71,7 +71,7 @@ fn a_renewal_behind_a_merge_tells_the_shorter_stack_and_asks_for_layers_anew() {
     let before = AttachGrant { layers: [7, 6, 5].map(LayerId).into(), ..signed_by(1) };
     let mut rig = Rig::new(before, ClientLimits::default());
     rig.step(rotated_to(1));
-    rig.submit(1, BlockOp::Layers { offset: 0, len: 4096, with_base: false });
+    rig.submit(1, BlockOp::Layers { offset: 0, len: 4096, with_base: false, above: None });
     rig.welcome(0);
     rig.step(AttachGrant { layers: [7, 5].map(LayerId).into(), ..signed_by(2) }.into());
     assert_eq!(rig.stacks[1].1.layers, [7, 5].map(LayerId));

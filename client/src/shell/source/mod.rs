@@ -218,7 +218,12 @@ impl Shared {
 
 impl BlockDevice for SourceDisk {
     fn info(&self) -> DeviceInfo {
-        DeviceInfo { size: self.shared.base.size, read_only: true, description: self.shared.source.borrow().describe() }
+        DeviceInfo {
+            size: self.shared.base.size,
+            sector_size: Default::default(),
+            read_only: true,
+            description: self.shared.source.borrow().describe(),
+        }
     }
 
     fn submit(&self, BlockRequest { tag, op }: BlockRequest, completions: &Arc<dyn Completions>) {

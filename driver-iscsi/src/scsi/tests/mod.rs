@@ -10,7 +10,9 @@ mod space;
 
 use super::*;
 use ashlar_memory_disk::{Completing, MemoryDevice};
-use ashlar_types::{BLOCK_BYTES, BlockDevice, BlockError, BlockReply, BlockRequest, Completions, SectorSize};
+use ashlar_types::{
+    BLOCK_BYTES, BlockDevice, BlockError, BlockReply, BlockRequest, Completions, DeviceInfo, SectorSize,
+};
 use std::sync::{Arc, Mutex};
 
 const SIZE: u64 = 16 << 20;
@@ -67,7 +69,7 @@ impl Bench {
         Bench {
             naa,
             neighbour: None,
-            unit: LogicalUnit::new(identity, Reservations::default(), &disk.info(), sector_size),
+            unit: LogicalUnit::new(identity, Reservations::default(), &DeviceInfo { sector_size, ..disk.info() }),
             disk,
             kept: Mutex::default(),
             drained: Mutex::default(),

@@ -268,7 +268,7 @@ struct Witness {
 
 impl BlockDevice for Witness {
     fn info(&self) -> DeviceInfo {
-        DeviceInfo { size: MIB, read_only: false, description: String::new() }
+        DeviceInfo { size: MIB, sector_size: Default::default(), read_only: false, description: String::new() }
     }
 
     fn submit(&self, request: BlockRequest, completions: &Arc<dyn Completions>) {
@@ -332,7 +332,7 @@ struct Interleaver {
 
 impl BlockDevice for Interleaver {
     fn info(&self) -> DeviceInfo {
-        DeviceInfo { size: MIB, read_only: false, description: String::new() }
+        DeviceInfo { size: MIB, sector_size: Default::default(), read_only: false, description: String::new() }
     }
 
     fn submit(&self, asked: BlockRequest, completions: &Arc<dyn Completions>) {

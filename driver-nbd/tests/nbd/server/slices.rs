@@ -17,7 +17,7 @@ struct Manual(Mutex<Vec<(BlockRequest, Arc<dyn Completions>)>>);
 
 impl BlockDevice for Manual {
     fn info(&self) -> DeviceInfo {
-        DeviceInfo { size: 32 * MIB, read_only: false, description: String::new() }
+        DeviceInfo { size: 32 * MIB, sector_size: Default::default(), read_only: false, description: String::new() }
     }
 
     fn submit(&self, request: BlockRequest, completions: &Arc<dyn Completions>) {

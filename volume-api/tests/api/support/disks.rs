@@ -78,7 +78,7 @@ impl MemoryDisk {
                 };
                 BlockReply::Extents((offset / BLOCK..(offset + len) / BLOCK).map(extent).collect())
             }
-            BlockOp::Layers { offset, len, with_base } => {
+            BlockOp::Layers { offset, len, with_base, .. } => {
                 let extent = |at| {
                     let found = self.find(&blocks, at, with_base);
                     let has_data = found.as_ref().is_some_and(|(_, block)| block.is_some());
@@ -94,11 +94,7 @@ impl MemoryDisk {
 
 impl BlockDevice for MemoryDisk {
     fn info(&self) -> DeviceInfo {
-        DeviceInfo { size: self.size, read_only: false, description: String::new() }
-    }
-
-    fn sector_size(&self) -> SectorSize {
-        self.sector_size
+        DeviceInfo { size: self.size, sector_size: self.sector_size, read_only: false, description: String::new() }
     }
 
     fn submit(&self, request: BlockRequest, completions: &Arc<dyn Completions>) {
