@@ -247,7 +247,7 @@ async fn connect(config: &GatewayConfig, control: &ControlClient, boot: BootId) 
     let jobs_max = config.jobs_max.unwrap_or(defaults.jobs_max);
     let options = GatewayOptions { close_patience: CLOSE_PATIENCE, base_cache_bytes, jobs_max, ..defaults };
     let control = Arc::new(control.watching(ashlar_wire_control::Interest::Gateway));
-    let connect = || Gateway::connect_on(Some(io_threads(config)), control.clone(), config.name.clone(), boot, options);
+    let connect = || Gateway::connect(control.clone(), config.name.clone(), boot, options, Some(io_threads(config)));
     let gateway = outlast("starting", |_| true, connect).await?;
     gateway.cluster().set_read_policy(match config.read_from.unwrap_or(ReadFrom::Local) {
         ReadFrom::Local => ReadPolicy::Local { host: config.host.clone().unwrap_or_else(host_name) },

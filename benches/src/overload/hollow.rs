@@ -106,7 +106,7 @@ impl Osd {
         loop {
             stream.due().await;
             // The leader's verdict on failures is what is measured.
-            let _ = stream.send_with(&mut heartbeat).await;
+            let _ = stream.send(&mut heartbeat).await;
         }
     }
 

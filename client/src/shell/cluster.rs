@@ -1,6 +1,6 @@
 //! The cluster as one process sees it: one watch of the view, one routing table and one pool of sockets for all volumes.
 
-use super::control::{Control, ControlFuture};
+use super::control::Control;
 use super::engine::Command;
 use super::link::SocketPool;
 use crate::core::{ReadPolicy, Routes};
@@ -8,7 +8,7 @@ use ashlar_trust::hosts::host_name;
 use ashlar_types::control::{ControlError, ControlReply, ControlRequest};
 use ashlar_types::view::ClusterView;
 use ashlar_types::{ClusterId, OsdId, Revision};
-use ashlar_wire_control::ControlClientError;
+use ashlar_wire_control::{ControlClientError, ReplyFuture};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -262,7 +262,7 @@ pub(super) fn wrong_answer(expected: &str) -> ControlClientError {
 /// Hands on what the watch brings, and asks at once when a volume wants to know. Both at a time: the node that is asked may
 /// hang for as long as a request may take, while the watch has another one.
 async fn follow(cluster: std::sync::Weak<Inner>, mut views: mpsc::Receiver<ClusterView>, wanted: Arc<Notify>) {
-    let mut asked: Option<ControlFuture<'static>> = None;
+    let mut asked: Option<ReplyFuture<'static>> = None;
     loop {
         tokio::select! {
             view = views.recv() => {
@@ -294,7 +294,7 @@ async fn follow(cluster: std::sync::Weak<Inner>, mut views: mpsc::Receiver<Clust
 }
 
 /// Never comes while nothing is asked.
-async fn answer_to(asked: &mut Option<ControlFuture<'static>>) -> Result<ControlReply, ControlClientError> {
+async fn answer_to(asked: &mut Option<ReplyFuture<'static>>) -> Result<ControlReply, ControlClientError> {
     match asked {
         Some(asked) => asked.await,
         None => std::future::pending().await,

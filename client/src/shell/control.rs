@@ -1,20 +1,16 @@
 use ashlar_trust::Credentials;
 use ashlar_types::Revision;
-use ashlar_types::control::{ControlReply, ControlRequest};
+use ashlar_types::control::ControlRequest;
 use ashlar_types::view::ClusterView;
-use ashlar_wire_control::{ControlClient, ControlClientError};
-use std::future::Future;
-use std::pin::Pin;
+use ashlar_wire_control::{ControlClient, ReplyFuture};
 use tokio::sync::mpsc;
-
-pub type ControlFuture<'a> = Pin<Box<dyn Future<Output = Result<ControlReply, ControlClientError>> + Send + 'a>>;
 
 /// What the library asks of the metadata service. Only what may be asked twice.
 pub trait Control: Send + Sync + 'static {
-    fn request(&self, request: ControlRequest) -> ControlFuture<'_>;
+    fn request(&self, request: ControlRequest) -> ReplyFuture<'_>;
 
     /// For what any node answers, where the leader may be out of reach.
-    fn request_anywhere(&self, request: ControlRequest) -> ControlFuture<'_> {
+    fn request_anywhere(&self, request: ControlRequest) -> ReplyFuture<'_> {
         self.request(request)
     }
 
@@ -28,16 +24,16 @@ pub trait Control: Send + Sync + 'static {
 }
 
 impl Control for ControlClient {
-    fn request_anywhere(&self, request: ControlRequest) -> ControlFuture<'_> {
-        Box::pin(ControlClient::request_anywhere(self, request))
+    fn request_anywhere(&self, request: ControlRequest) -> ReplyFuture<'_> {
+        ControlClient::request_anywhere(self, request)
     }
 
     fn credentials(&self) -> Option<&Credentials> {
         ControlClient::credentials(self)
     }
 
-    fn request(&self, request: ControlRequest) -> ControlFuture<'_> {
-        Box::pin(ControlClient::request(self, request))
+    fn request(&self, request: ControlRequest) -> ReplyFuture<'_> {
+        ControlClient::request(self, request)
     }
 
     fn watch(&self, from: Revision) -> mpsc::Receiver<ClusterView> {

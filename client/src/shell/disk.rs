@@ -188,7 +188,8 @@ impl Disk {
     }
 
     async fn open(control: &ControlClient, name: &DiskName, id: String, boot: BootId) -> Result<Disk, AttachError> {
-        let gateway = Gateway::connect(Arc::new(control.clone()), id.clone(), boot, GatewayOptions::default()).await?;
+        let gateway =
+            Gateway::connect(Arc::new(control.clone()), id.clone(), boot, GatewayOptions::default(), None).await?;
         let open = gateway.open(&name.to_string()).await.map_err(Box::new)?;
         // Limits are for guests; imports, exports and backups are the cluster's own work.
         open.volume().lift_limits();

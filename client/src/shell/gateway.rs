@@ -22,7 +22,7 @@ use crate::core::{ClientLimits, SessionProgress};
 use ashlar_types::control::{AttachmentInfo, ControlReply, ControlRequest};
 use ashlar_types::export::{ExportPolicy, Terms};
 use ashlar_types::{
-    BlockDevice, BlockRequest, BootId, Completions, DeviceInfo, DiskName, SectorSize, SessionId, StableId, VolumeId,
+    BlockDevice, BlockRequest, BootId, Completions, DeviceInfo, DiskName, SectorSize, SessionId, StableId,
 };
 use ashlar_wire_control::ControlClientError;
 use std::collections::BTreeMap;
@@ -138,23 +138,13 @@ impl Slot {
 
 impl Gateway {
     /// Connects to the cluster. `id` names the gateway. `boot` identifies this process, and is chosen at random when
-    /// the process starts.
+    /// the process starts. With `threads`, volumes run on them instead of the runtime that opens them.
     pub async fn connect(
         control: Arc<dyn Control>,
         id: String,
         boot: BootId,
         options: GatewayOptions,
-    ) -> Result<Gateway, ControlClientError> {
-        Gateway::connect_on(None, control, id, boot, options).await
-    }
-
-    /// Like [`Gateway::connect`]. With `threads`, volumes run on them instead of the runtime that opens them.
-    pub async fn connect_on(
         threads: Option<IoThreads>,
-        control: Arc<dyn Control>,
-        id: String,
-        boot: BootId,
-        options: GatewayOptions,
     ) -> Result<Gateway, ControlClientError> {
         let cluster = Cluster::connect(control).await?;
         let (slots, shutting_down) = (Mutex::new(BTreeMap::new()), AtomicBool::new(false));
@@ -438,13 +428,8 @@ impl OpenVolume {
         &self.volume
     }
 
-    /// The id of the volume's first backing. [`OpenVolume::stable_id`] has the same number.
-    pub fn id(&self) -> VolumeId {
-        self.volume.id()
-    }
-
     pub fn stable_id(&self) -> StableId {
-        StableId::of_first(self.id())
+        self.volume.stable_id()
     }
 
     pub fn name(&self) -> &DiskName {

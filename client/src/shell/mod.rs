@@ -31,7 +31,7 @@ mod worker;
 pub use crate::core::SizeMark;
 pub use allowance::{Allowance, Shortage};
 pub use cluster::Cluster;
-pub use control::{Control, ControlFuture};
+pub use control::Control;
 pub use disk::{AttachError, Disk};
 pub use echo::{Echo, EchoError, EchoSession};
 pub use gateway::{ClosedSession, Gateway, GatewayOptions, OpenVolume, VolumeMonitor};

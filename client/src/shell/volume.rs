@@ -14,7 +14,7 @@ use ashlar_types::control::{AttachGrant, BaseLayer, ControlError, ControlReply, 
 use ashlar_types::export::Terms;
 use ashlar_types::{
     AttachmentId, BlockDevice, BlockError, BlockOp, BlockReply, BlockRequest, BootId, Completions, DeviceInfo,
-    DiskName, Generation, JobId, LayerId, NameError, SectorSize, SessionId, VolumeId, format_bytes,
+    DiskName, Generation, JobId, LayerId, NameError, SectorSize, SessionId, StableId, format_bytes,
 };
 use ashlar_wire_control::ControlClientError;
 use std::hash::{BuildHasher, Hasher, RandomState};
@@ -116,7 +116,7 @@ pub struct Volume {
     size: Mutex<KnownSize>,
     /// Serializes shrinks.
     shrinking: tokio::sync::Mutex<()>,
-    id: VolumeId,
+    stable_id: StableId,
     attachment: AttachmentId,
     generation: Generation,
     sector_size: SectorSize,
@@ -208,7 +208,7 @@ impl Volume {
         let (attachment, terms) = (grant.attachment, watch::Sender::new(Terms::clone(&grant.terms)));
         // The limits are queued before any request. Sending cannot fail, because the receiver is still in scope.
         let _ = commands.send(Command::Terms(grant.terms.clone()));
-        let (id, generation) = (grant.first_id, grant.generation);
+        let (stable_id, generation) = (StableId::of_first(grant.first_id), grant.generation);
         let mut core = VolumeClient::resume(grant, limits, progress);
         if let Some(cipher) = cipher {
             core.set_cipher(core.volume(), cipher);
@@ -226,7 +226,7 @@ impl Volume {
             commands,
             size,
             shrinking,
-            id,
+            stable_id,
             attachment,
             generation,
             sector_size,
@@ -248,8 +248,8 @@ impl Volume {
         &self.runtime
     }
 
-    pub(super) fn id(&self) -> VolumeId {
-        self.id
+    pub(super) fn stable_id(&self) -> StableId {
+        self.stable_id
     }
 
     pub(super) fn attachment(&self) -> AttachmentId {

@@ -1,6 +1,6 @@
 //! A metadata service in memory and OSDs on loopback TCP that share one store, which makes every one of them a good primary.
 
-use ashlar_client::{Control, shell::ControlFuture};
+use ashlar_client::Control;
 use ashlar_types::control::{AttachGrant, AttachmentInfo, ControlError, ControlReply, ControlRequest};
 use ashlar_types::export::Terms;
 use ashlar_types::job::{JobInfo, JobKind, JobState, JobWork, Shrink};
@@ -14,7 +14,7 @@ use ashlar_wire::{
     Channel, Decoder, Encoder, HelloReply, HelloStatus, IoKind, IoReply, IoRequest, IoStatus, LayerRun, LayersReply,
     Message, OverReply, PeerHello,
 };
-use ashlar_wire_control::ControlClientError;
+use ashlar_wire_control::{ControlClientError, ReplyFuture};
 use bytes::{Bytes, BytesMut};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::SocketAddr;
@@ -270,7 +270,7 @@ impl FakeMds {
 }
 
 impl Control for FakeMds {
-    fn request(&self, request: ControlRequest) -> ControlFuture<'_> {
+    fn request(&self, request: ControlRequest) -> ReplyFuture<'_> {
         Box::pin(async move {
             if self.hangs.load(Ordering::SeqCst) {
                 self.unanswered.fetch_add(1, Ordering::SeqCst);

@@ -49,7 +49,7 @@ impl Setup {
 
     async fn gateway(&self, close_after: Duration) -> Gateway {
         let options = GatewayOptions { close_after, ..GatewayOptions::default() };
-        Gateway::connect(self.mds.clone(), "gw".to_owned(), BOOT, options).await.expect("a view")
+        Gateway::connect(self.mds.clone(), "gw".to_owned(), BOOT, options, None).await.expect("a view")
     }
 
     fn lock(&self) -> std::sync::MutexGuard<'_, fake::FakeStore> {
@@ -273,7 +273,7 @@ async fn an_extended_volume_is_seen_with_its_size_at_the_next_open() {
 async fn an_open_volume_is_shared_at_once_by_all_who_come_while_the_metadata_service_hangs() {
     let setup = Setup::new(MIB).await;
     let options = GatewayOptions { renew_patience: Duration::from_millis(50), ..GatewayOptions::default() };
-    let gateway = Gateway::connect(setup.mds.clone(), "gw".to_owned(), BOOT, options).await.expect("a view");
+    let gateway = Gateway::connect(setup.mds.clone(), "gw".to_owned(), BOOT, options, None).await.expect("a view");
     let first = gateway.open("disk").await.expect("attached");
     Caller::new(first).write(0, vec![1; 512]).await;
     setup.mds.hang();
@@ -295,7 +295,7 @@ async fn a_session_that_nobody_confirms_is_not_shared() {
         let setup = Setup::new(MIB).await;
         let open_patience = if is_fenced { PATIENCE } else { Duration::from_millis(50) };
         let options = GatewayOptions { renew_patience: Duration::ZERO, open_patience, ..GatewayOptions::default() };
-        let gateway = Gateway::connect(setup.mds.clone(), "gw".to_owned(), BOOT, options).await.expect("a view");
+        let gateway = Gateway::connect(setup.mds.clone(), "gw".to_owned(), BOOT, options, None).await.expect("a view");
         let first = gateway.open("disk").await.expect("attached");
         setup.mds.is_unreachable.store(true, Ordering::SeqCst);
         setup.lock().fenced = is_fenced;

@@ -136,7 +136,8 @@ impl Sample {
             osds.map(|(osd, delay)| OsdLoad { osd: *osd, ops: delay.requests, micros: delay.micros }).collect();
         osds.sort_by_key(|osd| Reverse(osd.micros));
         osds.truncate(LOAD_OSDS_MAX);
-        VolumeLoad { volume: self.volume.id(), name: self.volume.name().to_string(), io: self.increase.load(), osds }
+        let volume = self.volume.stable_id().first_backing();
+        VolumeLoad { volume, name: self.volume.name().to_string(), io: self.increase.load(), osds }
     }
 }
 

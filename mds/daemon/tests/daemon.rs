@@ -458,7 +458,7 @@ async fn an_osd_whose_heartbeats_break_off_goes_down_soon() {
     let client = client(&daemons);
     client.request(create_osd()).await.expect("made");
     let mut heartbeats = client.heartbeats();
-    let early = heartbeats.send(first_heartbeat()).await;
+    let early = heartbeats.send(&mut |_| first_heartbeat()).await;
     assert!(matches!(early, Err(ControlClientError::Refused(ControlError::Invalid(_)))), "{early:?}");
     client.request(register(1, 11)).await.expect("registered");
     // A busy machine lengthens the grace. Silence alone would take longer than this limit in every attempt.
@@ -466,7 +466,7 @@ async fn an_osd_whose_heartbeats_break_off_goes_down_soon() {
     while times.last().is_none_or(|took| *took >= 1400) {
         assert!(times.len() < 8, "a broken stream is followed up after the grace, not after silence: {times:?} ms");
         let begin = Instant::now();
-        while heartbeats.send(first_heartbeat()).await.is_err() || begin.elapsed() < Duration::from_secs(2) {
+        while heartbeats.send(&mut |_| first_heartbeat()).await.is_err() || begin.elapsed() < Duration::from_secs(2) {
             assert!(begin.elapsed() < PATIENCE, "no heartbeat is answered");
             heartbeats.due().await;
         }
@@ -518,7 +518,7 @@ async fn a_cluster_of_an_old_level_serves_once_it_is_raised() {
     assert!(refused.needs_finish() && refused.is_outage(), "{refused:?}");
     assert_eq!(refused.to_string(), ControlError::needs_finish(Level(6)).to_string());
     let begin = Instant::now();
-    while !heartbeats.send(first_heartbeat()).await.expect_err("refused").needs_finish() {
+    while !heartbeats.send(&mut |_| first_heartbeat()).await.expect_err("refused").needs_finish() {
         assert!(begin.elapsed() < PATIENCE, "no heartbeat is answered");
     }
     assert!(tokio::time::timeout(Duration::from_millis(300), changes.recv()).await.is_err(), "a view is given out");

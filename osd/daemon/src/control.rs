@@ -395,7 +395,7 @@ impl Control {
             let (SpaceUpdate { view, usage, layers, .. }, perf) = (self.space().take(), self.perf().take());
             OsdHeartbeat { osd, boot, suspects, usage: Box::new(usage), view, layers, perf }
         };
-        match stream.send_with(&mut heartbeat).await {
+        match stream.send(&mut heartbeat).await {
             Err(ControlClientError::Refused(ControlError::Invalid(_) | ControlError::NotFound { .. })) => false,
             // Registering connects anew, and says why if that fails too.
             Err(ControlClientError::Denied { .. } | ControlClientError::Untrusted { .. }) => false,

@@ -3,7 +3,7 @@
 use super::Gateway;
 use crate::core::Delays;
 use crate::shell::volume::Volume;
-use ashlar_types::{DiskName, StableId, VolumeId};
+use ashlar_types::{DiskName, StableId};
 use std::sync::Arc;
 
 /// Observes an open volume. Unlike an [`OpenVolume`](super::OpenVolume), it does not keep the volume open.
@@ -17,13 +17,8 @@ impl Gateway {
 }
 
 impl VolumeMonitor {
-    /// The id of the volume's first backing. [`VolumeMonitor::stable_id`] has the same number.
-    pub fn id(&self) -> VolumeId {
-        self.0.id()
-    }
-
     pub fn stable_id(&self) -> StableId {
-        StableId::of_first(self.id())
+        self.0.stable_id()
     }
 
     pub fn name(&self) -> &DiskName {

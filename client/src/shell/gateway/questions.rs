@@ -14,7 +14,9 @@ const FENCING_PAUSE: Duration = Duration::from_millis(20);
 impl Gateway {
     /// Of a volume that is attached here, or has a snapshot that is. What is open is known without the metadata service.
     pub async fn name_of(&self, id: VolumeId) -> Result<Option<Name>, ControlClientError> {
-        if let Some(open) = self.open_volumes().iter().find(|open| open.id() == id && !open.is_fenced()) {
+        if let Some(open) =
+            self.open_volumes().iter().find(|open| open.stable_id().first_backing() == id && !open.is_fenced())
+        {
             return Ok(Some(open.name().volume.clone()));
         }
         Ok(self.list().await?.into_iter().find(|attachment| attachment.first_id == id).map(|found| found.name.volume))
@@ -45,7 +47,7 @@ impl Gateway {
         let ControlReply::Volume(volume) = self.cluster().control().request(show).await? else {
             return Err(wrong_answer("a volume"));
         };
-        snapshots.retain(|snapshot| snapshot.volume == volume.id && volume.first_id == open.id());
+        snapshots.retain(|snapshot| snapshot.volume == volume.id && volume.stable_id() == open.stable_id());
         let stack = DiskState::look(self.cluster(), open.name()).await?.layers;
         // Top first. After a revert there are snapshots on other branches.
         let is_below = |top: &LayerId| stack.iter().find(|layer| *layer <= top) == Some(top);

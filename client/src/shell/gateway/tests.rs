@@ -1,8 +1,8 @@
 use super::*;
-use crate::shell::control::ControlFuture;
 use ashlar_types::Revision;
 use ashlar_types::control::ControlError;
 use ashlar_types::view::ClusterView;
+use ashlar_wire_control::ReplyFuture;
 use std::pin::pin;
 use std::task::{Context, Poll, Waker};
 use tokio::sync::{Semaphore, mpsc};
@@ -13,7 +13,7 @@ struct EmptyCluster {
 }
 
 impl Control for EmptyCluster {
-    fn request(&self, request: ControlRequest) -> ControlFuture<'_> {
+    fn request(&self, request: ControlRequest) -> ReplyFuture<'_> {
         Box::pin(async move {
             if let ControlRequest::ViewSince { .. } = request {
                 return Ok(ControlReply::View(Box::default()));
@@ -32,7 +32,7 @@ impl Control for EmptyCluster {
 async fn a_failed_or_cancelled_open_leaves_no_slot() {
     let control = Arc::new(EmptyCluster { replies: Semaphore::new(0) });
     let options = GatewayOptions::default();
-    let gateway = Gateway::connect(control.clone(), "gw".to_owned(), BootId(1), options).await.expect("a view");
+    let gateway = Gateway::connect(control.clone(), "gw".to_owned(), BootId(1), options, None).await.expect("a view");
     let slots = || gateway.inner.slots().len();
     let context = &mut Context::from_waker(Waker::noop());
     {

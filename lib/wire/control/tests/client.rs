@@ -155,7 +155,7 @@ async fn a_late_leader_costs_no_second_heartbeat_unless_another_node_may_lead() 
                 let (suspects, usage, view, layers, perf) = Default::default();
                 OsdHeartbeat { osd: OsdId(1), boot: BootId(1), suspects, usage, view, layers, perf }
             };
-            let error = stream.send_with(&mut heartbeat).await.expect_err("nobody answers");
+            let error = stream.send(&mut heartbeat).await.expect_err("nobody answers");
             refused += usize::from(matches!(error, ControlClientError::Refused(_)));
         }
         // On a busy machine, a follower's refusal may come too late to count.

@@ -11,8 +11,8 @@ use crate::proto::heartbeat_answer::Answer;
 use ashlar_types::control::{ControlError, ControlReply, ControlRequest, OsdHeartbeat};
 use ashlar_types::{BoxFuture, Revision};
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until, timeout};
@@ -55,8 +55,7 @@ struct Stream {
 }
 
 enum Answers {
-    /// The mutex is never locked. It keeps [`HeartbeatStream`] `Sync`, as released.
-    Opening(Mutex<BoxFuture<'static, Result<Streaming<proto::HeartbeatAnswer>, Status>>>),
+    Opening(BoxFuture<'static, Result<Streaming<proto::HeartbeatAnswer>, Status>>),
     Open(Box<Streaming<proto::HeartbeatAnswer>>),
 }
 
@@ -88,12 +87,9 @@ impl HeartbeatStream {
 
     /// Sends one heartbeat and waits for its answer: the revision of the view at the leader, or its refusal. After a
     /// failure, the next call tries the next node. Giving up the call keeps the stream.
-    pub fn send(&mut self, heartbeat: OsdHeartbeat) -> BoxFuture<'_, Result<Revision, ControlClientError>> {
-        Box::pin(async move { self.send_with(&mut move |_| heartbeat.clone()).await })
-    }
-
-    /// Like [`Self::send`]. `heartbeat` is called only if one can be sent, with whether the node may lack earlier ones.
-    pub fn send_with<'a>(
+    ///
+    /// `heartbeat` is called only if one can be sent, with whether the node may lack earlier ones.
+    pub fn send<'a>(
         &'a mut self,
         heartbeat: &'a mut (dyn FnMut(bool) -> OsdHeartbeat + Send),
     ) -> BoxFuture<'a, Result<Revision, ControlClientError>> {
@@ -208,7 +204,7 @@ impl Stream {
         let opening = async move { Ok(client.heartbeats(ReceiverStream::new(receiver)).await?.into_inner()) };
         Stream {
             sender,
-            answers: Answers::Opening(Mutex::new(Box::pin(opening))),
+            answers: Answers::Opening(Box::pin(opening)),
             is_answer_owed: false,
             is_probed: false,
             is_complete: false,
@@ -223,7 +219,7 @@ impl Stream {
         loop {
             match &mut self.answers {
                 Answers::Opening(opening) => {
-                    let answers = opening.get_mut().unwrap_or_else(PoisonError::into_inner).await?;
+                    let answers = opening.await?;
                     self.answers = Answers::Open(Box::new(answers));
                 }
                 Answers::Open(answers) => {
