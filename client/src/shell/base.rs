@@ -1,11 +1,15 @@
-//! The disks that linked clones stand on: frozen layers of other volumes, read by all clones of a process through one session and one cache.
+//! Reads the parents of linked clones. A parent is a frozen layer of another volume, and all its clones in a process share
+//! one session and one cache.
 //!
-//! D1: what is cached never changes, so it is never dropped but for room: a layer's id is never used again, and what a frozen layer and those below it
-//! have of a block together stays the same. D2: a block is asked for once at a time, however many wait for it.
-//! D3: what lies deeper in a chain of clones, by the presence maps (X1 to X6 in core/presence.rs), is asked of the disk that has it; that one keeps it,
-//! so the cache has it once. The first read of a chunk goes from disk to disk, and the maps of all disks of the chain are asked for beside it (X7); what
-//! comes to a disk whose map is on its way waits for that, which has no longer way than the data, and is led on from there. D4: of a base
-//! that stands on nothing nobody waits for the map, and none is asked for unless other bases stand on it: it would save only reads of zeroes.
+//! D1: a cached block is evicted only to free space. It cannot become stale, because layer ids are never reused and the
+//! contents of a frozen stack never change.
+//! D2: concurrent reads of a parent's block share one request.
+//! D3: in a chain of clones, a read goes straight to the ancestor that has the block, according to the presence maps (X1
+//! to X6 in core/presence.rs). Only that ancestor caches the block. The first read of a chunk passes through each
+//! ancestor in turn, while the maps of all of them are fetched in parallel (X7). A read that reaches an ancestor whose map
+//! is in flight waits for the map, which takes no longer than the data would, and is routed from there.
+//! D4: no read waits for the map of a parent that is not a clone itself. That map is fetched only if the parent is the
+//! ancestor of another parent, since it would otherwise save only reads of zeroes.
 
 mod cache;
 mod route;
@@ -186,10 +190,10 @@ pub(super) struct BaseDisk {
 struct State {
     next: u64,
     reads: BTreeMap<u64, Read>,
-    /// Blocks that are on their way, and the reads that wait for each (D2).
+    /// Blocks that are being read, and the reads that wait for each (D2).
     coming: BTreeMap<u64, Vec<u64>>,
     asked: BTreeMap<u64, Asked>,
-    /// Chunks whose maps are on their way, and what waits for each (D3).
+    /// Chunks whose maps are being fetched, and the reads that wait for each (D3).
     mapping: BTreeMap<u64, Vec<Run>>,
     ahead: Ahead,
 }
@@ -318,7 +322,7 @@ impl BaseDisk {
         let mut is_known = true;
         for (level, run) in runs {
             is_known &= level + 1 < route.disks.len();
-            // D3: soon it will be known who has it.
+            // D3: the map will soon tell which ancestor has the block.
             if level == 0
                 && route.is_open()
                 && let Some(waiting) = state.mapping.get_mut(&route.chunk)
@@ -492,7 +496,7 @@ impl Completions for BaseDisk {
         blocks.resize(count as usize, Err(short));
         let mut done = Vec::new();
         for (block, data) in (first..).zip(&blocks) {
-            // D3: a disk that lies deeper keeps what it has itself.
+            // D3: an ancestor caches its own blocks.
             if let Ok(data) = data
                 && is_own
             {

@@ -1,4 +1,4 @@
-//! The cache of what bases hold (D1 in the module above).
+//! The cache of parents' blocks (D1 in the module above).
 
 use super::BLOCK;
 use crate::core::is_zeroes;

@@ -1,4 +1,4 @@
-//! The way from a disk of a chain of clones down to where its blocks are, by presence maps (D3, D4 in the module above).
+//! Finds the ancestor that has a block of a clone, from the presence maps (D3, D4 in the module above).
 
 use super::super::presence::Map;
 use super::{BaseDisk, IN_CHUNK};
