@@ -47,7 +47,7 @@ def ublk(kernel: str) -> Step:
             "tests/csi_calls.py",
             "integrations/csi/",
             "admin/deploy/src/devices",
-            "cli/src/commands/device.rs",
+            "cli/src/commands/front_end/device.rs",
             "integrations/proxmox/",
             "integrations/systemd/",
         ),
@@ -116,7 +116,9 @@ def stack_steps() -> list[Step]:
             "libvirt",
             "domains in a real libvirtd",
             "tests/libvirt/run",
-            (HOSTS | Files(("ashlar-ops",))).plus("tests/libvirt/", "docs/guide/libvirt.md", "cli/src/commands/attach"),
+            (HOSTS | Files(("ashlar-ops",))).plus(
+                "tests/libvirt/", "docs/guide/libvirt.md", "cli/src/commands/front_end/attach"
+            ),
             seconds=120,
             first_seconds=120,
         ),
@@ -140,7 +142,7 @@ def stack_steps() -> list[Step]:
             "vhost-migration",
             "live migrations of a guest with a vhost-user disk",
             "tests/vhost-migration/run",
-            HOSTS.plus("tests/vhost-migration/", "cli/src/commands/attach"),
+            HOSTS.plus("tests/vhost-migration/", "cli/src/commands/front_end/attach"),
             seconds=180,
             first_seconds=90,
         ),
@@ -148,7 +150,9 @@ def stack_steps() -> list[Step]:
             "nvme",
             "NVMe/TCP with Linux's initiator in an emulated host",
             "tests/nvme/run",
-            (HOSTS | Files(("ashlar-ops",))).plus("tests/nvme/", "cli/src/commands/attach", "cli/src/commands/nvme.rs"),
+            (HOSTS | Files(("ashlar-ops",))).plus(
+                "tests/nvme/", "cli/src/commands/front_end/attach", "cli/src/commands/front_end/nvme.rs"
+            ),
             seconds=360,
             first_seconds=120,
         ),

@@ -39,7 +39,7 @@ PACKAGING = Files(paths=("packaging/", "integrations/", "tests/installation/", "
 ARM64_TESTS = ("osd/core/tests/", "mds/core/tests/")
 NEWCOMER = SUITE_SUPPORT.plus("docs/start/", "tests/proxmox/guest.s", "cli/tests/process/support/receivers.py")
 MONITORING = SUITE_SUPPORT.plus("integrations/prometheus/", "integrations/grafana/", "tests/monitoring/")
-MIRRORS = Files(("ashlar-mirror",), ("cli/src/commands/mirror/", "cli/tests/process/mirrors"))
+MIRRORS = Files(("ashlar-mirror",), ("cli/src/commands/protect/mirror/", "cli/tests/process/mirrors"))
 KEY_STORES = Files(("ashlar-kms",), ("lib/kms/tests/", "tests/kms/", "cli/tests/process/key_stores.rs"))
 BENCHMARKS = Files(("ashlar-benches",))
 BENCHMARK_RUNS = BENCHMARKS.plus(".ci/bench")
@@ -377,7 +377,7 @@ def observability_steps(numbers: Numbers) -> list[Step]:
             "health names the cause of each injected fault, and its advice helps",
             nextest(numbers, HEALTH_FAULTS),
             inputs=PROCESS_TESTS,
-            watches=CLUSTER_TESTS.plus("cli/tests/process/health_faults", "cli/src/commands/health"),
+            watches=CLUSTER_TESTS.plus("cli/tests/process/health_faults", "cli/src/commands/monitoring/health"),
             seconds=240,
         ),
         Step(
@@ -570,7 +570,7 @@ def heavy_steps(numbers: Numbers) -> list[Step]:
             "locked backups in a real S3 server survive the cluster's credentials",
             ("tests/object-lock/run",),
             inputs=RELEASE.plus("tests/object-lock/"),
-            watches=Files(paths=("services/backup/src/", "cli/src/commands/backup", "tests/object-lock/")),
+            watches=Files(paths=("services/backup/src/", "cli/src/commands/protect/backup", "tests/object-lock/")),
             seconds=90,
             first_seconds=30,
         ),
@@ -642,7 +642,9 @@ def heavy_steps(numbers: Numbers) -> list[Step]:
             "RBD images are imported from a real Ceph cluster, one of them under writes",
             ("tests/manual/run", "ceph"),
             inputs=MANUAL,
-            watches=Files(("ashlar-images",), ("docs/guide/ceph.md", "cli/src/transfer/", "cli/src/commands/import/"))
+            watches=Files(
+                ("ashlar-images",), ("docs/guide/ceph.md", "cli/src/transfer/", "cli/src/commands/image/import/")
+            )
             | GATEWAY
             | SUITE_SUPPORT,
             seconds=120,

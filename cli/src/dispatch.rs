@@ -4,7 +4,19 @@ use crate::args::{
     self, AuditCommand, ChaosCommand, Command, CommandLine, DeviceCommand, GatewayAction, GenerateCommand, Global,
     IdentityCommand, KeyCheckArgs, KeyCommand, MdsAction, OsdAction, SiteCommand,
 };
-use crate::commands::{self, mds, mds_backup, osd_set};
+use crate::commands::cluster::{down, enrol, host, mds, settings, up, upgrade};
+use crate::commands::diagnostics::{bench, chaos, chaos_run, doctor, support_bundle};
+use crate::commands::front_end::{attach_list, device, gateway, iscsi, nvme};
+use crate::commands::image::image_cache;
+use crate::commands::layout::{balance, explain, site, what_if};
+use crate::commands::monitoring::{events, health, metrics, notify, perf, status, top};
+use crate::commands::osd::{self, adopt, disk_list, drain, inspect, osd_cache, osd_set, scrub};
+use crate::commands::pool::{self, df};
+use crate::commands::protect::mds_backup::{self, takeover};
+use crate::commands::protect::{backup, mirror, protection, schedule};
+use crate::commands::security::{audit, authority, ca, data_path, identity, key, login, oidc, totp};
+use crate::commands::volume::{self, bin, qos, wipe};
+use crate::commands::{job, snapshot};
 use crate::control::Control;
 use crate::error::CliError;
 use crate::output::{self, Output};
@@ -33,26 +45,20 @@ pub fn run(command_line: CommandLine, given: &ArgMatches) -> Result<Output, CliE
         },
         Command::Gateway(gateway) => match (gateway.command, gateway.daemon) {
             (None, Some(args)) => daemon::gateway::run(&args, &gateway.take_over),
-            (Some(GatewayAction::Restart(args)), _) => block_on(commands::gateway::restart(place, args)),
+            (Some(GatewayAction::Restart(args)), _) => block_on(gateway::restart(place, args)),
             (Some(GatewayAction::Disconnect { name, config, dry_run }), _) => {
-                block_on(commands::gateway::disconnect(&name, &config, dry_run))
+                block_on(gateway::disconnect(&name, &config, dry_run))
             }
-            (Some(GatewayAction::Readmit { name, config }), _) => block_on(commands::gateway::readmit(&name, &config)),
-            (Some(GatewayAction::List) | None, _) => {
-                ask(place, async |control, _| commands::gateway::list(control).await)
-            }
+            (Some(GatewayAction::Readmit { name, config }), _) => block_on(gateway::readmit(&name, &config)),
+            (Some(GatewayAction::List) | None, _) => ask(place, async |control, _| gateway::list(control).await),
         },
-        Command::Audit(AuditCommand::Verify { file: Some(file), offline: true }) => {
-            commands::audit::verify_offline(&file)
-        }
+        Command::Audit(AuditCommand::Verify { file: Some(file), offline: true }) => audit::verify_offline(&file),
         Command::Client(args::ClientCommand::List { name }) => {
-            ask(place, async |control, _| commands::attach_list::run(control, name).await)
+            ask(place, async |control, _| attach_list::run(control, name).await)
         }
-        Command::Audit(command) => ask(place, async |control, _| commands::audit::run(control, command).await),
-        Command::Events(args) => ask(place, async |control, _| commands::events::run(control, &args, json).await),
-        Command::Upgrade(command) => {
-            ask(place, async |control, place| commands::upgrade::run(control, place, command).await)
-        }
+        Command::Audit(command) => ask(place, async |control, _| audit::run(control, command).await),
+        Command::Events(args) => ask(place, async |control, _| events::run(control, &args, json).await),
+        Command::Upgrade(command) => ask(place, async |control, place| upgrade::run(control, place, command).await),
         Command::Api(args) => daemon::api::run(&args),
         Command::Agent(args) => block_on(daemon::agent::run(place, args)),
         Command::Csi(args) => daemon::csi::run(&args),
@@ -63,82 +69,74 @@ pub fn run(command_line: CommandLine, given: &ArgMatches) -> Result<Output, CliE
                 Err(CliError::Usage { what: "a subcommand or --config is required; see `ashlar osd --help`".into() })
             }
         },
-        Command::Init(args) => block_on(commands::enrol::init(args)),
+        Command::Init(args) => block_on(enrol::init(args)),
         Command::Device(DeviceCommand::Manager) => daemon::devices::run(),
-        Command::Device(DeviceCommand::List) => commands::device::list(),
-        Command::Device(DeviceCommand::Check) => commands::device::check(),
-        Command::Device(DeviceCommand::Remove { name, force }) => block_on(commands::device::remove(&name, force)),
-        Command::Disk(command) => commands::disk_list::run(place, command),
-        Command::Join(args) => block_on(commands::enrol::join(args)),
-        Command::Host(command) => ask(place, async |control, place| commands::host::run(control, place, command).await),
-        Command::Down(args) => commands::down::run(&args, place),
-        Command::Up(args) => block_on(commands::up::run(args, place, json)),
-        Command::Status => ask(place, async |control, place| commands::status::run(control, place).await),
-        Command::Health(args) => ask(place, async |control, place| commands::health::run(control, place, args).await),
-        Command::Notify(command) => ask(place, async |control, _| commands::notify::run(control, command).await),
-        Command::Config(command) => ask(place, async |control, _| commands::settings::run(control, command).await),
-        Command::Doctor => block_on(commands::doctor::run(place)),
-        Command::SupportBundle(args) => commands::support_bundle::run(place, args),
-        Command::Df => ask(place, async |control, _| commands::df::run(control).await),
-        Command::Pool(command) => ask(place, async |control, _| commands::pool::run(control, command).await),
+        Command::Device(DeviceCommand::List) => device::list(),
+        Command::Device(DeviceCommand::Check) => device::check(),
+        Command::Device(DeviceCommand::Remove { name, force }) => block_on(device::remove(&name, force)),
+        Command::Disk(command) => disk_list::run(place, command),
+        Command::Join(args) => block_on(enrol::join(args)),
+        Command::Host(command) => ask(place, async |control, place| host::run(control, place, command).await),
+        Command::Down(args) => down::run(&args, place),
+        Command::Up(args) => block_on(up::run(args, place, json)),
+        Command::Status => ask(place, async |control, place| status::run(control, place).await),
+        Command::Health(args) => ask(place, async |control, place| health::run(control, place, args).await),
+        Command::Notify(command) => ask(place, async |control, _| notify::run(control, command).await),
+        Command::Config(command) => ask(place, async |control, _| settings::run(control, command).await),
+        Command::Doctor => block_on(doctor::run(place)),
+        Command::SupportBundle(args) => support_bundle::run(place, args),
+        Command::Df => ask(place, async |control, _| df::run(control).await),
+        Command::Pool(command) => ask(place, async |control, _| pool::run(control, command).await),
         Command::Site(command) => site_command(place, command),
         Command::Balance(args) => {
-            ask(place, async |control, _| commands::balance::run(control, args.command.unwrap_or_default()).await)
+            ask(place, async |control, _| balance::run(control, args.command.unwrap_or_default()).await)
         }
-        Command::Ca(command) => ask(place, async |control, _| commands::ca::run(control, command).await),
-        Command::DataPath(command) => ask(place, async |control, _| commands::data_path::run(control, command).await),
+        Command::Ca(command) => ask(place, async |control, _| ca::run(control, command).await),
+        Command::DataPath(command) => ask(place, async |control, _| data_path::run(control, command).await),
         Command::Key(KeyCommand::Check(ref args @ KeyCheckArgs { metadata: Some(ref metadata), .. })) => {
-            block_on(commands::key::check_backup(metadata, args))
+            block_on(key::check_backup(metadata, args))
         }
-        Command::Key(command) => ask(place, async |control, place| commands::key::run(control, place, command).await),
-        Command::Explain(command) => ask(place, async |control, _| commands::explain::run(control, command).await),
-        Command::WhatIf(args) => ask(place, async |control, _| commands::what_if::run(control, args).await),
-        Command::Volume(command) => {
-            ask(place, async |control, place| commands::volume::run(control, place, command, json).await)
-        }
-        Command::Snapshot(command) => {
-            ask(place, async |control, _| commands::snapshot::run(control, command, json).await)
-        }
-        Command::Mirror(command) => ask(place, async |control, _| commands::mirror::run(control, command).await),
-        Command::Qos(command) => ask(place, async |control, _| commands::qos::run(control, command).await),
-        Command::Iscsi(command) => ask(place, async |control, _| commands::iscsi::run(control, command).await),
-        Command::Nvme(command) => ask(place, async |control, _| commands::nvme::run(control, command).await),
-        Command::Job(command) => ask(place, async |control, _| commands::job::run(control, command).await),
-        Command::Bin(command) => ask(place, async |control, _| commands::bin::run(control, command).await),
-        Command::Wipe(command) => ask(place, async |control, _| commands::wipe::run(control, command).await),
+        Command::Key(command) => ask(place, async |control, place| key::run(control, place, command).await),
+        Command::Explain(command) => ask(place, async |control, _| explain::run(control, command).await),
+        Command::WhatIf(args) => ask(place, async |control, _| what_if::run(control, args).await),
+        Command::Volume(command) => ask(place, async |control, place| volume::run(control, place, command, json).await),
+        Command::Snapshot(command) => ask(place, async |control, _| snapshot::run(control, command, json).await),
+        Command::Mirror(command) => ask(place, async |control, _| mirror::run(control, command).await),
+        Command::Qos(command) => ask(place, async |control, _| qos::run(control, command).await),
+        Command::Iscsi(command) => ask(place, async |control, _| iscsi::run(control, command).await),
+        Command::Nvme(command) => ask(place, async |control, _| nvme::run(control, command).await),
+        Command::Job(command) => ask(place, async |control, _| job::run(control, command).await),
+        Command::Bin(command) => ask(place, async |control, _| bin::run(control, command).await),
+        Command::Wipe(command) => ask(place, async |control, _| wipe::run(control, command).await),
         Command::Backup(args) => {
             names::use_cluster(place.clone());
-            commands::backup::run(place, args, json)
+            backup::run(place, args, json)
         }
-        Command::ImageCache(command) => {
-            ask(place, async |control, _| commands::image_cache::run(control, command).await)
-        }
+        Command::ImageCache(command) => ask(place, async |control, _| image_cache::run(control, command).await),
         Command::Identity(IdentityCommand::Authority(command)) => {
-            ask(place, async |control, _| commands::authority::run(control, command).await)
+            ask(place, async |control, _| authority::run(control, command).await)
         }
         Command::Identity(IdentityCommand::Oidc(command)) => {
-            ask(place, async |control, _| commands::oidc::run(control, command).await)
+            ask(place, async |control, _| oidc::run(control, command).await)
         }
         Command::Identity(IdentityCommand::ResetTotp(args)) => {
-            ask(place, async |control, _| commands::identity::reset_totp(control, args).await)
+            ask(place, async |control, _| identity::reset_totp(control, args).await)
         }
-        Command::Login(args) => block_on(commands::login::login(args, json)),
-        Command::Logout => block_on(commands::login::logout()),
-        Command::Totp(command) => block_on(commands::totp::run(command)),
-        Command::Identity(IdentityCommand::RestoreAdmin(args)) => {
-            block_on(commands::identity::restore_admin(place, &args))
-        }
-        Command::Schedule(command) => ask(place, async |control, _| commands::schedule::run(control, command).await),
-        Command::Protection(args) => ask(place, async |control, _| commands::protection::run(control, args).await),
-        Command::Scrub(args) => ask(place, async |control, _| commands::scrub::run(control, &args).await),
-        Command::Top(args) => ask(place, async |control, _| commands::top::run(control, &args, json).await),
-        Command::Bench(args) => ask(place, async |control, _| commands::bench::run(control, args).await),
-        Command::Metrics => ask(place, async |control, _| commands::metrics::run(control).await),
-        Command::Perf(args) => ask(place, async |control, _| commands::perf::run(control, &args, json).await),
-        Command::Chaos(ChaosCommand::Run(args)) => commands::chaos_run::run(place, *args),
-        Command::Chaos(ChaosCommand::Allow(args)) => commands::chaos_run::allow(place, &args),
-        Command::Chaos(ChaosCommand::Clean(args)) => commands::chaos_run::clean(place, &args),
-        Command::Chaos(ChaosCommand::Sim(args)) => commands::chaos::sim(&args, json),
+        Command::Login(args) => block_on(login::login(args, json)),
+        Command::Logout => block_on(login::logout()),
+        Command::Totp(command) => block_on(totp::run(command)),
+        Command::Identity(IdentityCommand::RestoreAdmin(args)) => block_on(identity::restore_admin(place, &args)),
+        Command::Schedule(command) => ask(place, async |control, _| schedule::run(control, command).await),
+        Command::Protection(args) => ask(place, async |control, _| protection::run(control, args).await),
+        Command::Scrub(args) => ask(place, async |control, _| scrub::run(control, &args).await),
+        Command::Top(args) => ask(place, async |control, _| top::run(control, &args, json).await),
+        Command::Bench(args) => ask(place, async |control, _| bench::run(control, args).await),
+        Command::Metrics => ask(place, async |control, _| metrics::run(control).await),
+        Command::Perf(args) => ask(place, async |control, _| perf::run(control, &args, json).await),
+        Command::Chaos(ChaosCommand::Run(args)) => chaos_run::run(place, *args),
+        Command::Chaos(ChaosCommand::Allow(args)) => chaos_run::allow(place, &args),
+        Command::Chaos(ChaosCommand::Clean(args)) => chaos_run::clean(place, &args),
+        Command::Chaos(ChaosCommand::Sim(args)) => chaos::sim(&args, json),
         Command::Completion { shell } => Ok(Output::text(completion::script(shell))),
         Command::Complete { words } => Ok(Output::text(&completion::candidates(&words))),
         Command::Generate(GenerateCommand::Man { directory }) => {
@@ -166,7 +164,6 @@ fn mds_action(place: Option<Place>, action: MdsAction) -> Result<Output, CliErro
 }
 
 fn site_command(place: Option<Place>, command: SiteCommand) -> Result<Output, CliError> {
-    use {commands::site, mds_backup::takeover};
     match command {
         SiteCommand::Status => ask(place, async |control, place| site::status(control, place).await),
         SiteCommand::Prefer { zone } => ask(place, async |control, _| site::prefer(control, zone).await),
@@ -180,36 +177,36 @@ fn site_command(place: Option<Place>, command: SiteCommand) -> Result<Output, Cl
 
 fn osd_action(place: Option<Place>, action: OsdAction) -> Result<Output, CliError> {
     match action {
-        OsdAction::List => ask(place, async |control, _| commands::osd::list(control).await),
+        OsdAction::List => ask(place, async |control, _| osd::list(control).await),
         OsdAction::Out { id } => ask(place, async |control, _| osd_set::out(control, id).await),
         OsdAction::In { id } => ask(place, async |control, _| osd_set::take_in(control, id).await),
-        OsdAction::Drain { id, wait } => ask(place, async |control, _| commands::drain::run(control, id, wait).await),
+        OsdAction::Drain { id, wait } => ask(place, async |control, _| drain::run(control, id, wait).await),
         OsdAction::Reweight { id, percent } => {
             ask(place, async |control, _| osd_set::reweight(control, id, percent).await)
         }
         OsdAction::Place(args) => ask(place, async |control, _| osd_set::place(control, args).await),
         OsdAction::Replace { id, with, wait } => {
-            ask(place, async |control, _| commands::drain::replace(control, id, with, wait).await)
+            ask(place, async |control, _| drain::replace(control, id, with, wait).await)
         }
         OsdAction::Remove { id, force, accept_data_loss } => {
             ask(place, async |control, place| osd_set::remove(control, place, id, force, accept_data_loss).await)
         }
         OsdAction::Resync { id, pg } => ask(place, async |control, _| osd_set::resync(control, id, pg).await),
-        OsdAction::Kill { id } => commands::osd::kill(place, id),
-        OsdAction::Start { id } => block_on(commands::osd::start(place, id)),
+        OsdAction::Kill { id } => osd::kill(place, id),
+        OsdAction::Start { id } => block_on(osd::start(place, id)),
         OsdAction::Create(args) => {
-            ask_as(Role::Osd, place, async |control, place| commands::disk::create(control, place, args).await)
+            ask_as(Role::Osd, place, async |control, place| osd::disk::create(control, place, args).await)
         }
         OsdAction::Adopt(args) => {
-            ask_as(Role::Osd, place, async |control, place| commands::adopt::run(control, place, args).await)
+            ask_as(Role::Osd, place, async |control, place| adopt::run(control, place, args).await)
         }
         OsdAction::Cache(command) => {
-            ask_as(Role::Osd, place, async |control, place| commands::osd_cache::run(control, place, command).await)
+            ask_as(Role::Osd, place, async |control, place| osd_cache::run(control, place, command).await)
         }
         OsdAction::GrantDisk { config, check } => Ok(disk::grant::run(config, check).map(|()| Output::silent())?),
-        OsdAction::Inspect(args) => commands::inspect::inspect(&args),
+        OsdAction::Inspect(args) => inspect::inspect(&args),
         OsdAction::Survey { disk, file, store } => mds_backup::survey(&store.on(&disk), &file),
-        OsdAction::Fsck(args) => commands::inspect::fsck(&args),
+        OsdAction::Fsck(args) => inspect::fsck(&args),
     }
 }
 

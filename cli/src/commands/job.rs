@@ -1,6 +1,6 @@
 //! `ashlar job`, and waiting for one.
 
-use super::move_job;
+use super::layout::move_job;
 use crate::args::{JobArgs, JobCommand};
 use crate::control::Control;
 use crate::error::CliError;

@@ -1,6 +1,7 @@
 //! Fetches the names of volumes and other objects for completion.
 
-use crate::commands::{mirrored, snapshot};
+use crate::commands::protect::mirrored;
+use crate::commands::snapshot;
 use crate::control::Control;
 use crate::dispatch::block_on;
 use crate::error::CliError;

@@ -2,7 +2,8 @@
 
 use super::{TenantError, volume};
 use crate::args::{AttachArgs, several_hosts};
-use crate::commands::attach::nvme::{NvmeJson, Subsystem};
+use crate::commands::front_end::attach;
+use crate::commands::front_end::attach::nvme::{NvmeJson, Subsystem};
 use crate::output::{Output, note};
 use ashlar_tenant::attachment::{self, AttachOptions, Attached, Connection, IscsiConnection, NvmeConnection};
 use ashlar_tenant::{Session, Volume};
@@ -27,7 +28,7 @@ pub async fn attach(session: &Session, args: &AttachArgs) -> Result<Output, Tena
     let mut options = AttachOptions::default();
     options.initiator.clone_from(&args.initiator);
     options.host_nqn.clone_from(&args.nvme.host_nqn);
-    options.user = Some(crate::commands::attach::user());
+    options.user = Some(attach::user());
     (options.requires_iscsi, options.read_only) = (args.iscsi, args.read_only);
     let on_leak = || {
         note(&format!("the attachment was not cleaned up; remove it with `ashlar volume detach {}`", args.name));

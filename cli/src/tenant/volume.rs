@@ -2,7 +2,7 @@
 
 use super::{TenantError, attach, snapshot};
 use crate::args::{CloneArgs, NewSize, VolumeCommand, VolumeSetArgs};
-use crate::commands::clone::stopped;
+use crate::commands::volume::clone::stopped;
 use crate::error::CliError;
 use crate::output::{Output, Table, to_value};
 use ashlar_tenant::{GIB, Session, SessionError, Volume, WAIT_TIMEOUT, belonging_to};

@@ -1,8 +1,9 @@
 //! What `--json` prints of volumes and their attachments.
 
 use super::{provision_word, state_word};
-use crate::commands::access;
-use crate::commands::mirror::MirrorSummary;
+use crate::commands::front_end::access;
+use crate::commands::pool::locality;
+use crate::commands::protect::mirror::MirrorSummary;
 use crate::output::to_value;
 use ashlar_types::control::{AttachmentInfo, OriginInfo, VolumeInfo, VolumeProperties};
 use ashlar_types::owner::Owner;
@@ -144,7 +145,7 @@ pub(super) struct Details<'a, Snapshot, Merge, Space, Job, Unwiped> {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub mirror: Option<MirrorSummary>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub local: Option<crate::commands::locality::Share>,
+    pub local: Option<locality::Share>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub unwiped: Option<Unwiped>,
 }

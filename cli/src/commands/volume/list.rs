@@ -2,7 +2,9 @@
 
 use super::json::VolumeJson;
 use super::{describe_origin, state_word};
-use crate::commands::{gateway, space};
+use crate::commands::front_end::gateway;
+use crate::commands::job;
+use crate::commands::pool::space;
 use crate::control::Control;
 use crate::error::CliError;
 use crate::names;
@@ -40,7 +42,7 @@ pub async fn run(control: &Control, pool: Option<Name>) -> Result<Output, CliErr
     let is_attached = volumes.iter().any(|volume| !volume.attachments.is_empty());
     let down = if is_attached { gateway::down(control).await } else { Default::default() };
     let has_deleted_parents = volumes.iter().any(|volume| volume.origin.as_ref().is_some_and(|it| it.deleted));
-    let imports = if has_deleted_parents { crate::commands::job::imports(control).await? } else { Vec::new() };
+    let imports = if has_deleted_parents { job::imports(control).await? } else { Vec::new() };
     let sources: BTreeMap<_, _> = imports.into_iter().map(|import| (import.volume, import.source)).collect();
     let has_owners = volumes.iter().any(|volume| owner(volume).is_some());
     let mut head = vec!["NAME", "SIZE", "POOL", "STATE", "GATEWAYS", "CLONE OF", "RAW USED", "RAW PROVISIONED"];
