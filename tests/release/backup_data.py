@@ -9,6 +9,7 @@ from disks import SIZE, SIZE_OPTION, connect, require_exported, scribble_detache
 
 SCHEDULES = ("snapshots", "backups", "metadata")
 SLICE = 8 << 10
+SMALL_SIZE = 64 << 10
 BACKUP_PASSPHRASE = "the repository's passphrase"
 STORED_KEYS = ("id", "name", "action", "target", "every_seconds", "cron", "timezone", "keep", "volumes", "snapshots")
 
@@ -22,8 +23,7 @@ class BackupData:
         self._cluster = cluster
         (cluster.home / self.repository).mkdir()
         self.options: tuple[str, ...] = ("--repository", str(cluster.home / self.repository))
-        self._create_volume_and_repository()
-        self._contents = scribble_detached(cluster, self.volume, bytes(SIZE), self.volume)
+        self._contents = self._create_volume_and_repository()
         self._backups: dict[str, bytes] = {}
         self._change_and_back_up()
         stored = self._change_and_back_up()["stored_bytes"]
@@ -31,9 +31,10 @@ class BackupData:
             require(stored <= 2 * SLICE, f"the change of one block has stored {stored} bytes instead of a slice")
         self._list = self._backup("list")
 
-    def _create_volume_and_repository(self) -> None:
-        """The first backup initialises a plain repository."""
+    def _create_volume_and_repository(self) -> bytes:
+        """Returns the volume's contents. The first backup initialises a plain repository."""
         self._cluster.json("volume", "create", self.volume, *SIZE_OPTION)
+        return scribble_detached(self._cluster, self.volume, bytes(SIZE), self.volume)
 
     def _backup(self, *arguments: str) -> Any:
         return self._cluster.json("backup", *arguments, *self.options)
@@ -62,7 +63,7 @@ class BackupData:
         self._backup("delete", first)
         for index, backup in enumerate(others):
             self._backup("restore", backup, f"{self.volume}-{index}")
-            require_exported(self._cluster, f"{self.volume}-{index}", self._backups[backup])
+            require_exported(self._cluster, f"{self.volume}-{index}", self._backups[backup], len(self._contents))
 
 
 class EncryptedBackupData(BackupData):
@@ -70,11 +71,16 @@ class EncryptedBackupData(BackupData):
 
     volume, repository = "secret", "encrypted-repository"
 
-    def _create_volume_and_repository(self) -> None:
-        self._cluster.json("volume", "create", self.volume, *SIZE_OPTION, "--encrypt")
+    def _create_volume_and_repository(self) -> bytes:
         self.passphrase_file = self._cluster.secret_file("backup-passphrase", BACKUP_PASSPHRASE)
         self.options += ("--passphrase-file", self.passphrase_file)
         self._backup("init", "--encrypt")
+        if self._cluster.keeps_data_small and not binaries.release_has("0.4.0"):
+            # That release encrypts whole pieces of up to 4 MiB, which do not compress.
+            self._cluster.json("volume", "create", self.volume, "--size", str(SMALL_SIZE), "--encrypt")
+            return bytes(SMALL_SIZE)
+        self._cluster.json("volume", "create", self.volume, *SIZE_OPTION, "--encrypt")
+        return scribble_detached(self._cluster, self.volume, bytes(SIZE), self.volume)
 
     def verify(self) -> None:
         super().verify()
