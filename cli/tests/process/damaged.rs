@@ -3,7 +3,7 @@
 use ashlar_osd_core::format::superblock::LOG_AT;
 use ashlar_test_kit::history::BLOCK;
 use ashlar_test_kit::nbd::CMD_WRITE_ZEROES;
-use ashlar_test_kit::{Cluster, History, Nbd, wait_until};
+use ashlar_test_kit::{Cluster, History, Nbd, eventually, wait_until};
 use serde_json::Value;
 use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
@@ -120,7 +120,7 @@ fn a_damaged_log_is_told_and_repaired_from_peers() {
     // Meanwhile the others go on.
     damaged.write(500);
     damaged.cluster.ok(&["osd", "start", "1"]);
-    crate::metrics::eventually("health does not name the disk", || {
+    eventually("health does not name the disk", || {
         let health = damaged.cluster.run(&["health"]).stdout;
         if health.contains("DISK_MEDIA_ERRORS osd.1") { Ok(()) } else { Err(health) }
     });

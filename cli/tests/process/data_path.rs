@@ -6,6 +6,7 @@ use ashlar_wire::{Decoder, Hello, HelloStatus, Message, PeerHello, encode};
 use rustix::process::Signal;
 use std::io::{Read, Write};
 use std::net::TcpStream;
+use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixStream};
 use std::time::Duration;
 

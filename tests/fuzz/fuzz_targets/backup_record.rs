@@ -51,7 +51,9 @@ fn check_pages(hash: Hash, data: &[u8]) {
     let counts = [(Format::Whole, data.len() / size_of::<Hash>())].into_iter();
     for (format, count) in counts.chain((1..=8).map(|count| (Format::Sliced, count))) {
         if let Ok(pieces) = page::decode(format, hash, data, count) {
-            assert_eq!(page::encode(format, &pieces), data);
+            let encoded = page::encode(&pieces);
+            assert!(format == Format::Whole || encoded == data);
+            assert_eq!(page::decode(Format::Sliced, Hash::of(&encoded), &encoded, count).ok(), Some(pieces));
             assert!(page::decode(format, hash, data, count + 1).is_err());
         }
     }

@@ -1,7 +1,7 @@
 //! Two-factor authentication and `ashlar login`, as a user at a terminal meets them.
 
 use super::client::{Client, NONE, PASSWORD, Site};
-use ashlar_test_kit::{run_ok, text};
+use ashlar_test_kit::{binary, run_ok, text};
 use ashlar_volume_api::core::Time;
 use ashlar_volume_api::core::identity::totp::Key;
 use ashlar_volume_api::service::Service;
