@@ -217,9 +217,8 @@ impl World {
 
     fn on_client_answer(&mut self, id: u32, purpose: Purpose, result: Result<ControlReply, ControlError>) {
         let reattaches = self.reattaches();
-        let is_4kn = matches!(result, Ok(ControlReply::Opened4Kn(_)));
         // Two clients with one boot id are one process (moves.rs), and a gateway opens each session only once (G1).
-        let has_session = matches!(&result, Ok(ControlReply::Opened(grant) | ControlReply::Opened4Kn(grant))
+        let has_session = matches!(&result, Ok(ControlReply::Opened(grant))
             if self.clients.range(..id).any(|(_, other)| (other.boot, other.session) == (self.clients[&id].boot, grant.session)));
         let client = self.clients.get_mut(&id).expect("inputs are for processes that exist");
         match (purpose, result) {
@@ -232,7 +231,7 @@ impl World {
                     self.step_client(id, ClientEvent::View(Arc::from(view)));
                 }
             }
-            (Purpose::Shell, Ok(ControlReply::Opened(grant) | ControlReply::Opened4Kn(grant))) => {
+            (Purpose::Shell, Ok(ControlReply::Opened(grant))) => {
                 if client.is_running() && client.session == grant.session {
                     client.placement = Some((grant.pool, grant.placement_key));
                     return self.step_client(id, grant.into());
@@ -252,7 +251,7 @@ impl World {
                 client.falls_back_to.into_iter().for_each(|base| self.history.end_snapshot(base));
                 self.trace(|| format!("client {id} opened {grant:?}"));
                 let sector_size = self.shape.sector_size;
-                if is_4kn != (sector_size == ashlar_types::SectorSize::Bytes4096) || !sector_size.divides(grant.size) {
+                if grant.sector_size != sector_size || !sector_size.divides(grant.size) {
                     self.fail(Reason::Answers(format!("{grant:?} does not fit {sector_size}-byte sectors")));
                 }
                 self.fence_others(id, volume, &gateway, grant.attachment, grant.session);

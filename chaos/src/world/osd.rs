@@ -401,10 +401,8 @@ impl World {
 
     fn on_mounted(&mut self, osd: OsdId, disk: Box<DiskEvidence>) {
         let process = Box::new(self.osd_process(osd, self.osds[&osd].boot));
-        let request = match self.shape.caches {
-            Caches::None => ControlRequest::OsdStart { process, disk },
-            _ => ControlRequest::OsdStartOn { process, disk, hardware: Box::new(self.hardware_of(osd)) },
-        };
+        let hardware = (!matches!(self.shape.caches, Caches::None)).then(|| Box::new(self.hardware_of(osd)));
+        let request = ControlRequest::OsdStart { process, disk, hardware };
         self.call(ProcId::Osd(osd), Purpose::Shell, request);
         if self.plant == Some(Plant::BootIdIgnored) {
             self.on_registered(osd);

@@ -93,7 +93,7 @@ impl World {
         let process = self.osd_process(osd, boot);
         let request = match self.plant {
             Some(Plant::TwinEvictsOriginal) => process.into(),
-            _ => ControlRequest::OsdStart { process: Box::new(process), disk },
+            _ => ControlRequest::OsdStart { process: Box::new(process), disk, hardware: None },
         };
         self.call(ProcId::Osd(osd), Purpose::ToBeRefused, request);
     }

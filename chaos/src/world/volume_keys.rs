@@ -84,7 +84,7 @@ impl World {
         let (reply, is_encrypted) = reply.split_encrypted();
         let volumes = match &reply {
             _ if !is_encrypted => return Ok(reply),
-            ControlReply::Opened(grant) | ControlReply::Opened4Kn(grant) => vec![grant.volume],
+            ControlReply::Opened(grant) => vec![grant.volume],
             ControlReply::JobWork(work) => vec![work.grant.volume],
             ControlReply::LayerCopy(copy) => vec![copy.work.grant.volume, copy.source.volume],
             _ => Vec::new(),

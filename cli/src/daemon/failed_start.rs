@@ -8,6 +8,7 @@ use ashlar_deploy::cluster_file::from_toml;
 use ashlar_deploy::process::EXIT_ADDRESS_IN_USE;
 use ashlar_trust::hosts::host_name;
 use ashlar_trust::{Credentials, Role};
+use ashlar_types::BootId;
 use ashlar_types::control::ControlRequest;
 use ashlar_types::monitoring::{DaemonId, DaemonInfo, DaemonKind, DaemonReport};
 use ashlar_wire_control::ControlClient;
@@ -73,7 +74,7 @@ impl Reporter {
         let (address, version) = (DaemonInfo::NOT_STARTED.to_owned(), ashlar_types::VERSION.to_owned());
         let (info, now_ms) =
             (DaemonInfo { host, address, version, ..DaemonInfo::default() }, ashlar_ops::point::now_ms());
-        let boot = DaemonReport::boot_id(now_ms.saturating_mul(1_000_000), false);
+        let boot = BootId(now_ms.saturating_mul(1_000_000));
         let report = DaemonReport { is_stopping: true, ..DaemonReport::new(id, boot, info, now_ms) };
         control.request_within(ControlRequest::DaemonReport(Box::new(report)), TIMEOUT).await.ok().map(drop)
     }

@@ -43,6 +43,7 @@ fn grant(size: u64) -> AttachGrant {
         stack_revision: StackRevision(1),
         layers: vec![LayerId(7)],
         size,
+        sector_size: Default::default(),
         read_only: false,
         shared: false,
         base: None,

@@ -57,7 +57,7 @@ impl EchoSession {
     /// Opens a disk that is attached to `gateway`.
     pub async fn open(cluster: &Cluster, name: &DiskName, gateway: &str, boot: BootId) -> Result<Self, OpenError> {
         let holder = Holder { gateway: gateway.to_owned(), boot };
-        let (granted, _) = request_grant(cluster, name, &holder, TIMEOUT).await?;
+        let granted = request_grant(cluster, name, &holder, TIMEOUT).await?;
         Ok(EchoSession { cluster: cluster.clone(), grant: granted.grant })
     }
 

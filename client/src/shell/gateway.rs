@@ -21,9 +21,7 @@ use super::worker::Worker;
 use crate::core::{ClientLimits, SessionProgress};
 use ashlar_types::control::{AttachmentInfo, ControlReply, ControlRequest};
 use ashlar_types::export::{ExportPolicy, Terms};
-use ashlar_types::{
-    BlockDevice, BlockRequest, BootId, Completions, DeviceInfo, DiskName, SectorSize, SessionId, StableId,
-};
+use ashlar_types::{BlockDevice, BlockRequest, BootId, Completions, DeviceInfo, DiskName, SessionId, StableId};
 use ashlar_wire_control::ControlClientError;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -225,7 +223,7 @@ impl Gateway {
         let mark = volume.size_mark();
         let by_metadata = async {
             match request_grant(cluster, name, holder, options.open_patience).await {
-                Ok((Granted { grant, .. }, _)) if grant.session == volume.session() => {
+                Ok(Granted { grant, .. }) if grant.session == volume.session() => {
                     volume.resize(grant.size, mark);
                     volume.update_terms(*grant.terms);
                     true
@@ -263,8 +261,8 @@ impl Gateway {
         let granted = request_grant(cluster, &name, holder, options.open_patience);
         let is_first = slot.lock().is_empty();
         let granted = if is_first { self.in_turn(granted).await? } else { granted.await };
-        let (grant, sector_size) = match (granted, open) {
-            (Ok((Granted { grant, .. }, _)), Some(volume)) if volume.session() == grant.session => {
+        let grant = match (granted, open) {
+            (Ok(Granted { grant, .. }), Some(volume)) if volume.session() == grant.session => {
                 if volume.is_fenced() {
                     return Err(OpenError::Fenced { name });
                 }
@@ -281,7 +279,7 @@ impl Gateway {
         let last_session = slot.lock().last_session.filter(|(session, _)| *session == grant.grant.session);
         let progress = last_session.map_or_else(SessionProgress::default, |(_, progress)| progress);
         let placement = self.place(&name);
-        let volume = self.start(placement.runtime(), grant, sector_size, progress).await?;
+        let volume = self.start(placement.runtime(), grant, progress).await?;
         volume.use_helpers(&placement.queue_runtimes()[1..]);
         let mut state = slot.lock();
         // Connections to an ended session keep it until they close. It has no work left.
@@ -312,13 +310,11 @@ impl Gateway {
         &self,
         runtime: &Handle,
         grant: Granted,
-        sector_size: SectorSize,
         progress: SessionProgress,
     ) -> Result<Arc<Volume>, OpenError> {
         let inner = self.inner.clone();
-        let start = async move {
-            Volume::start(&inner.cluster, grant, sector_size, inner.options.limits, progress, &inner.bases).await
-        };
+        let start =
+            async move { Volume::start(&inner.cluster, grant, inner.options.limits, progress, &inner.bases).await };
         // A `JoinSet` aborts the task if the caller is cancelled.
         let mut task = JoinSet::new();
         task.spawn_on(start, runtime);

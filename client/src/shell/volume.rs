@@ -2,7 +2,7 @@
 
 use super::base::{BaseDisk, Bases, request_base};
 use super::changes::Changes;
-use super::cluster::{Cluster, wrong_answer};
+use super::cluster::Cluster;
 use super::engine::{Command, Engine};
 use super::keys::{Granted, Unlocked};
 use super::observer::{DiskId, DiskState, request_changes, request_layers};
@@ -10,7 +10,7 @@ use super::polling;
 use super::snapshot_reader::follow_snapshot;
 use super::worker::{ToChannel, request_work};
 use crate::core::{ClientLimits, Delays, KnownSize, SessionProgress, SizeMark, StackState, VolumeClient};
-use ashlar_types::control::{AttachGrant, BaseLayer, ControlError, ControlReply, ControlRequest};
+use ashlar_types::control::{AttachGrant, BaseLayer, ControlError, ControlRequest};
 use ashlar_types::export::Terms;
 use ashlar_types::{
     AttachmentId, BlockDevice, BlockError, BlockOp, BlockReply, BlockRequest, BootId, Completions, DeviceInfo,
@@ -137,17 +137,16 @@ impl Volume {
         timeout: Duration,
     ) -> Result<Arc<Volume>, OpenError> {
         let holder = Holder { gateway: gateway.to_owned(), boot };
-        let (grant, sector_size) = request_grant(cluster, name, &holder, timeout).await?;
+        let grant = request_grant(cluster, name, &holder, timeout).await?;
         let limits = ClientLimits::default();
         let bases = Arc::new(Bases::new(cluster.clone(), limits, BASE_CACHE_BYTES));
-        Volume::start(cluster, grant, sector_size, limits, SessionProgress::default(), &bases).await
+        Volume::start(cluster, grant, limits, SessionProgress::default(), &bases).await
     }
 
     /// Starts the session for a grant. `progress` is where this process last stopped using the same session id.
     pub(super) async fn start(
         cluster: &Cluster,
         granted: Granted,
-        sector_size: SectorSize,
         limits: ClientLimits,
         progress: SessionProgress,
         bases: &Arc<Bases>,
@@ -158,32 +157,20 @@ impl Volume {
             source => OpenError::Control { name, source },
         })?;
         let base = bases.under(&grant.grant).await?;
-        Ok(Volume::spawn(cluster, grant, sector_size, limits, progress, base, GrantedBy::Attachment(bases.clone())))
+        Ok(Volume::run(cluster, grant, limits, progress, base, GrantedBy::Attachment(bases.clone())))
     }
 
-    /// Starts a session that no front end serves, and whose sector size therefore does not matter.
+    /// Starts a session whose key and base are at hand.
     pub(super) fn run(
         cluster: &Cluster,
-        grant: Unlocked,
-        limits: ClientLimits,
-        progress: SessionProgress,
-        base: Option<Arc<BaseDisk>>,
-        granted_by: GrantedBy,
-    ) -> Arc<Volume> {
-        Volume::spawn(cluster, grant, SectorSize::default(), limits, progress, base, granted_by)
-    }
-
-    fn spawn(
-        cluster: &Cluster,
         Unlocked { grant, cipher }: Unlocked,
-        sector_size: SectorSize,
         limits: ClientLimits,
         progress: SessionProgress,
         base: Option<Arc<BaseDisk>>,
         granted_by: GrantedBy,
     ) -> Arc<Volume> {
         assert!(grant.base.is_some() == base.is_some(), "a volume's base is opened before its session starts");
-        let size = grant.size;
+        let (size, sector_size) = (grant.size, grant.sector_size);
         // A restart in place continues all sessions while their guests wait.
         if progress == SessionProgress::default() {
             tracing::info!(
@@ -490,7 +477,7 @@ pub(super) async fn request_grant(
     name: &DiskName,
     holder: &Holder,
     timeout: Duration,
-) -> Result<(Granted, SectorSize), OpenError> {
+) -> Result<Granted, OpenError> {
     let (mut deadline, mut pause) = (Instant::now() + timeout, FENCING_RETRY_MIN);
     let mut barriers = cluster.view().barriers.len();
     // A barrier takes longer in a large cluster, where all gateways may be asking at once.
@@ -499,14 +486,10 @@ pub(super) async fn request_grant(
     loop {
         let Holder { gateway, boot } = holder.clone();
         let request = ControlRequest::OpenAttachment { name: name.clone(), gateway, boot };
-        let refusal = match cluster.control().request(request).await.map(ControlReply::split_encrypted) {
-            Ok((ControlReply::Opened(grant), needs_key)) if !grant.layers.is_empty() => {
-                return Ok((Granted { grant, needs_key }, SectorSize::Bytes512));
+        let refusal = match cluster.control().request(request).await {
+            Ok(reply) => {
+                return Granted::of_reply(reply).map_err(|source| OpenError::Control { name: name.clone(), source });
             }
-            Ok((ControlReply::Opened4Kn(grant), needs_key)) if !grant.layers.is_empty() => {
-                return Ok((Granted { grant, needs_key }, SectorSize::Bytes4096));
-            }
-            Ok(_) => return Err(OpenError::Control { name: name.clone(), source: wrong_answer("a grant") }),
             Err(ControlClientError::Refused(refusal)) => refusal,
             Err(source) => return Err(OpenError::Control { name: name.clone(), source }),
         };

@@ -1,6 +1,8 @@
 //! Counts of the messages from other OSDs that an OSD has ignored. Each reconfiguration causes a few; a count that
 //! keeps growing in a stable cluster points to a bug.
 
+use serde::{Deserialize, Serialize};
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DropReason {
     /// The sender's link is not established, or the view does not name its process.
@@ -42,8 +44,22 @@ impl DropReason {
 }
 
 /// Counts since the process started, in the order of [`DropReason::ALL`].
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "Vec<u64>", into = "Vec<u64>")]
 pub struct Dropped(pub [u64; DropReason::ALL.len()]);
+
+/// Another version may count more or fewer reasons.
+impl From<Vec<u64>> for Dropped {
+    fn from(counts: Vec<u64>) -> Dropped {
+        Dropped(std::array::from_fn(|reason| counts.get(reason).copied().unwrap_or(0)))
+    }
+}
+
+impl From<Dropped> for Vec<u64> {
+    fn from(dropped: Dropped) -> Vec<u64> {
+        dropped.0.to_vec()
+    }
+}
 
 impl Dropped {
     pub fn count(&mut self, reason: DropReason) {

@@ -96,7 +96,7 @@ pub struct Record {
     pub key: RecordKey,
     /// Of the change that put it last.
     pub revision: Revision,
-    #[serde(with = "value")]
+    #[serde(with = "crate::tagged::binary")]
     pub value: Bytes,
 }
 
@@ -215,54 +215,17 @@ pub struct RecordsDelta {
     pub more: bool,
 }
 
-/// Bytes as one piece: a sequence of numbers would be read one by one.
-mod value {
-    use bytes::Bytes;
-    use serde::de::{Error, Visitor};
-    use serde::{Deserializer, Serializer};
-    use std::fmt;
-
-    pub fn serialize<S: Serializer>(value: &[u8], serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.serialize_bytes(value)
-    }
-
-    pub fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Bytes, D::Error> {
-        deserializer.deserialize_byte_buf(Value).map(Bytes::from)
-    }
-
-    pub(super) struct Value;
-
-    impl Visitor<'_> for Value {
-        type Value = Vec<u8>;
-
-        fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-            f.write_str("bytes")
-        }
-
-        fn visit_bytes<E: Error>(self, bytes: &[u8]) -> Result<Vec<u8>, E> {
-            Ok(bytes.to_vec())
-        }
-
-        fn visit_byte_buf<E: Error>(self, bytes: Vec<u8>) -> Result<Vec<u8>, E> {
-            Ok(bytes)
-        }
-    }
-}
-
-/// The same for what a change puts.
+/// Encodes each value that a change puts as one piece.
 mod puts {
-    use super::{RecordKey, value};
+    use super::RecordKey;
+    use crate::tagged::binary;
     use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
     #[derive(Serialize)]
-    struct Given<'a>(&'a RecordKey, #[serde(with = "value")] &'a [u8]);
+    struct Given<'a>(&'a RecordKey, #[serde(with = "binary")] &'a [u8]);
 
     #[derive(Deserialize)]
-    struct Taken(RecordKey, #[serde(deserialize_with = "vec")] Vec<u8>);
-
-    fn vec<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<u8>, D::Error> {
-        deserializer.deserialize_byte_buf(value::Value)
-    }
+    struct Taken(RecordKey, #[serde(with = "binary")] Vec<u8>);
 
     pub fn serialize<S: Serializer>(put: &[(RecordKey, Vec<u8>)], serializer: S) -> Result<S::Ok, S::Error> {
         serializer.collect_seq(put.iter().map(|(key, value)| Given(key, value)))

@@ -1,5 +1,6 @@
 //! The tagged encoding of the control plane: MessagePack, with fields and variants identified by name.
 
+pub(crate) mod binary;
 mod reader;
 
 use reader::UnknownFields;
@@ -29,7 +30,7 @@ pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, TaggedError> {
     reader::decode(bytes, UnknownFields::Refuse)
 }
 
-/// Decodes part of a reply and skips unknown fields, so that a client keeps working with a newer service.
+/// Decodes a reply or a report and skips unknown fields, so that the receiver keeps working with a newer sender.
 pub fn decode_known<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, TaggedError> {
     reader::decode(bytes, UnknownFields::Skip)
 }

@@ -18,13 +18,13 @@ use ashlar_types::{ClusterId, Level, MdsId};
 use ashlar_wire_control::convert::cluster_from_bytes;
 use ashlar_wire_control::proto::control_server::Control;
 use ashlar_wire_control::proto::raft_transport_server::RaftTransport;
-use ashlar_wire_control::{LEVEL_HEADER, Machine, proto};
+use ashlar_wire_control::{AnswerForm, LEVEL_HEADER, Machine, proto};
 use std::pin::Pin;
 use std::sync::Arc;
 use tokio::sync::mpsc;
 use tokio_stream::Stream;
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::{Request, Response, Status, Streaming};
+use tonic::{Code, Request, Response, Status, Streaming};
 
 /// Items of a stream that wait for the client. A slow client gets one larger difference later.
 const ITEMS_WAITING_MAX: usize = 2;
@@ -54,9 +54,10 @@ impl ControlService {
     async fn answer(&self, request: Request<proto::ControlRequest>) -> Result<Response<proto::ControlAnswer>, Status> {
         let caller = Caller::of(&request);
         let who = self.node.admit(&caller)?;
+        let form = AnswerForm::of(request.get_ref());
         let checked = self.node.published().borrow().check_program(Level(request.get_ref().level));
         if let Err(refusal) = checked {
-            return Ok(Response::new(Err(refusal).into()));
+            return Ok(Response::new(form.encode(Err(refusal))));
         }
         let user = ashlar_wire_control::claimed_user(&request);
         let ticket = ashlar_wire_control::presented_ticket(&request);
@@ -64,7 +65,7 @@ impl ControlService {
         let request = ControlRequest::try_from(request.into_inner());
         let request = request.map_err(|e| Status::invalid_argument(e.to_string()))?;
         if let Err(refusal) = self.twins.admit(who, machine.as_ref(), &request).await {
-            return Ok(Response::new(Err(refusal).into()));
+            return Ok(Response::new(form.encode(Err(refusal))));
         }
         self.agent_polls.on_request(who, &request);
         if matches!(request, ControlRequest::DataTlsSet { on: true } | ControlRequest::DataTlsReset)
@@ -72,7 +73,8 @@ impl ControlService {
         {
             let why = "daemons without certificates would be locked out; migrate the cluster from plaintext to \
                  certificates first";
-            return Ok(Response::new(Err(ControlError::Invalid(format!("{why} (docs/guide/security.md)"))).into()));
+            let refusal = ControlError::Invalid(format!("{why} (docs/guide/security.md)"));
+            return Ok(Response::new(form.encode(Err(refusal))));
         }
         let (is_bulk, osd) = (is_bulk_read(&request), twins::osd_of(&request));
         let mut answer = match administrators::apply_ticket(&self.node, &caller, ticket, &request).await {
@@ -92,10 +94,10 @@ impl ControlService {
             administrators::redact(reply);
         }
         if !is_bulk {
-            return Ok(Response::new(answer.into()));
+            return Ok(Response::new(form.encode(answer)));
         }
         // This thread also carries Raft's messages and the heartbeats.
-        let converted = tokio::task::spawn_blocking(move || answer.into()).await;
+        let converted = tokio::task::spawn_blocking(move || form.encode(answer)).await;
         converted.map(Response::new).map_err(|_| Status::unavailable("the node has stopped"))
     }
 }
@@ -105,9 +107,15 @@ impl Control for ControlService {
     async fn request(&self, request: Request<proto::ControlRequest>) -> Result<Response<proto::ControlAnswer>, Status> {
         // Read first, so that a refusal because of the level never comes with the level after the raise.
         let level = self.node.published().borrow().level;
-        let mut response = self.answer(request).await?;
-        response.metadata_mut().insert(LEVEL_HEADER, level.0.into());
-        Ok(response)
+        let mut result = self.answer(request).await;
+        let headers = match &mut result {
+            Ok(response) => response.metadata_mut(),
+            // The level tells the caller in which form this node reads requests.
+            Err(status) if status.code() == Code::InvalidArgument => status.metadata_mut(),
+            Err(_) => return result,
+        };
+        headers.insert(LEVEL_HEADER, level.0.into());
+        result
     }
 
     type WatchStream = BoxStream<proto::WatchItem>;

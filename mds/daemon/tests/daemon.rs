@@ -8,7 +8,7 @@ use ashlar_types::view::ClusterView;
 use ashlar_types::{BootId, ClusterId, LayerId, Level, MdsId, Name, OsdId, Revision};
 use ashlar_wire_control::proto::control_client::ControlClient as Stub;
 use ashlar_wire_control::proto::raft_transport_client::RaftTransportClient;
-use ashlar_wire_control::{ControlClient, ControlClientError, Security, convert, dial, proto};
+use ashlar_wire_control::{ControlClient, ControlClientError, Security, convert, dial, encode_request, proto};
 use std::net::{Ipv4Addr, TcpListener, TcpStream};
 use std::path::Path;
 use std::sync::atomic::{AtomicU8, Ordering};
@@ -538,7 +538,7 @@ fn first_heartbeat() -> OsdHeartbeat {
 /// The refusals that a program of release 0.3.0 gets for a request, a watch and a heartbeat.
 async fn refusals_of_an_old_program(daemon: &Daemon) -> [ControlError; 3] {
     let mut stub = Stub::new(dial(&daemon.config.listen, &Security::Plaintext).await.expect("it listens"));
-    let request = proto::ControlRequest { level: 6, ..ControlRequest::ServiceStatus.into() };
+    let request = proto::ControlRequest { level: 6, ..encode_request(&ControlRequest::ServiceStatus, Level(6)) };
     let answer = stub.request(request).await.expect("answered").into_inner().answer;
     let Some(proto::control_answer::Answer::Error(of_request)) = answer else { panic!("{answer:?}") };
     let mut views = stub.watch(proto::WatchRequest::default()).await.expect("answered").into_inner();

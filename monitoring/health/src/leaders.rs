@@ -2,9 +2,8 @@
 //! its reach.
 
 use ashlar_trust::Credentials;
-use ashlar_types::control::{ControlError, ControlReply, ControlRequest};
-use ashlar_wire_control::proto::control_client::ControlClient as Stub;
-use ashlar_wire_control::{Security, dial, proto};
+use ashlar_types::control::{ControlError, ControlRequest};
+use ashlar_wire_control::{Security, dial, request_on};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::task::JoinSet;
@@ -38,14 +37,12 @@ pub async fn ask(
 
 async fn ask_one(address: &str, security: &Security) -> Option<Answer> {
     let channel = dial(address, security).await.ok()?;
-    let mut stub = Stub::new(channel);
-    let answer = match stub.request(proto::ControlRequest::from(ControlRequest::MdsList)).await {
-        Ok(answer) => answer.into_inner(),
+    let answer = match request_on(&channel, &ControlRequest::MdsList).await {
+        Ok(response) => response.answer,
         // All refusals of a certificate have the same status code.
         Err(status) => return status.message().contains("is revoked").then_some(Answer::Revoked),
     };
-    let result: Result<ControlReply, ControlError> = answer.try_into().ok()?;
-    match result {
+    match answer.ok()? {
         Ok(_) => Some(Answer::Leader(address.to_owned())),
         Err(ControlError::NotLeader { leader }) => Some(leader.map_or(Answer::NoLeader, Answer::Leader)),
         Err(_) => None,

@@ -3,6 +3,7 @@
 use crate::endpoint::Endpoint;
 use crate::listen::Listen;
 use crate::{Daemon, Source, starvation};
+use ashlar_types::BootId;
 use ashlar_types::control::ControlRequest;
 use ashlar_types::monitoring::{DaemonInfo, DaemonReport};
 use std::sync::Arc;
@@ -66,7 +67,7 @@ async fn send_reports(
     mut stopped: oneshot::Receiver<bool>,
 ) {
     let Endpoint { daemon, source, address, .. } = &*endpoint;
-    let boot = DaemonReport::boot_id(unix_time().as_nanos() as u64, daemon.follows_clean_stop);
+    let boot = BootId(unix_time().as_nanos() as u64);
     let (mut due, mut ends_cleanly) = (Instant::now(), None);
     while ends_cleanly.is_none() {
         ends_cleanly = tokio::select! {
@@ -86,6 +87,7 @@ async fn send_reports(
         let mut report = DaemonReport::new(daemon.id.clone(), boot, info, 0);
         source.report(&mut report).await;
         report.is_stopping = ends_cleanly == Some(true);
+        report.follows_clean_stop = daemon.follows_clean_stop;
         // Read last, because the leader takes any delay for clock skew.
         report.unix_ms = unix_time().as_millis() as u64;
         let delay = *starvation.borrow();

@@ -328,7 +328,7 @@ impl Control {
     async fn register(&self, disk: Box<DiskEvidence>) -> Result<(), ControlError> {
         let Identity { osd, boot, address, host, capacity, hardware, .. } = self.identity.clone();
         let process = Box::new(OsdProcess { osd, boot, address, host, capacity });
-        let request = ControlRequest::OsdStartOn { process, disk, hardware: Box::new(hardware) };
+        let request = ControlRequest::OsdStart { process, disk, hardware: Some(Box::new(hardware)) };
         let (mut logged, mut backoff) = (String::new(), Backoff::default());
         loop {
             match self.client.request(request.clone()).await {

@@ -75,7 +75,7 @@ fn prepared() -> (tempfile::TempDir, FakeMds, OsdDaemonConfig) {
 /// The address and boot of the next registration.
 fn registered(mds: &FakeMds) -> (String, BootId) {
     mds.hears(|asked| match asked {
-        Asked::Request(ControlRequest::OsdStartOn { process, .. })
+        Asked::Request(ControlRequest::OsdStart { process, .. })
             if (process.osd, process.capacity) == (OSD, DISK_BYTES) =>
         {
             Some((process.address, process.boot))

@@ -5,7 +5,9 @@ use super::BaseLayer;
 use super::VolumeInfo;
 use crate::capability::Capability;
 use crate::export::Terms;
-use crate::{AttachmentId, DiskName, Generation, LayerId, PoolId, SessionId, StableId, StackRevision, VolumeId};
+use crate::{
+    AttachmentId, DiskName, Generation, LayerId, PoolId, SectorSize, SessionId, StableId, StackRevision, VolumeId,
+};
 use serde::{Deserialize, Serialize};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -34,6 +36,7 @@ pub struct AttachmentInfo {
     /// Where the gateway listens: `HOST:PORT` and a socket's path; empty while no gateway has registered.
     pub nbd_address: String,
     pub nbd_socket: String,
+    #[serde(default, skip_serializing_if = "crate::tagged::is_default")]
     pub terms: Box<Terms>,
 }
 
@@ -60,6 +63,8 @@ pub struct AttachGrant {
     pub layers: Vec<LayerId>,
     /// Bytes.
     pub size: u64,
+    /// The sector size that front ends announce. A grant for no attachment has the default.
+    pub sector_size: SectorSize,
     pub read_only: bool,
     /// Other attachments may write too.
     pub shared: bool,
@@ -67,5 +72,6 @@ pub struct AttachGrant {
     pub base: Option<BaseLayer>,
     /// `None` while the cluster has no keys. In a box, since it would make every answer larger.
     pub capability: Option<Box<Capability>>,
+    #[serde(default, skip_serializing_if = "crate::tagged::is_default")]
     pub terms: Box<Terms>,
 }

@@ -58,18 +58,14 @@ pub struct OsdUsage {
     /// Rows that were encoded anew for merges since the process started, because both layers had something of them.
     pub recoded_rows: u64,
     /// The file system that holds the OSD's disk, if that is a sparse file.
-    #[serde(skip)]
     pub host: Option<HostSpace>,
-    #[serde(skip)]
     pub mark: DiskMark,
     /// A PG that this OSD leads and does not serve, and the outdated member that it cannot do without (R16).
-    #[serde(skip)]
     pub blocked: Option<(PgId, OsdId)>,
-    #[serde(skip)]
     pub dropped: Dropped,
 }
 
-/// An OSD's statistics, sent once a second. New ones go here, because callers build [`OsdUsage`].
+/// An OSD's statistics, sent once a second. [`OsdUsage`] has what the leader needs with every heartbeat.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct OsdReport {

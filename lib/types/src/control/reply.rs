@@ -69,14 +69,12 @@ pub enum ControlReply {
     MdsNodes(Vec<MdsNode>),
     Levels(LevelReport),
     Audit(AuditPage),
-    MdsBackup(Vec<u8>),
+    MdsBackup(#[serde(with = "crate::tagged::binary")] Vec<u8>),
     Settings(crate::operations::Settings),
     Gateways(Vec<GatewayInfo>),
     Recovery(RecoveryStatus),
-    /// `None`: the layer is retired.
-    LayerVolumes(Vec<(LayerId, Option<VolumeId>)>),
     /// The gateway's last report; empty if it has made none lately.
-    Clients(Vec<u8>),
+    Clients(#[serde(with = "crate::tagged::binary")] Vec<u8>),
     Monitor(Box<MonitorStatus>),
     Summary(Summary),
     /// `items` is the reply of the unpaged list. `next` is `None` on the last page.
@@ -94,16 +92,13 @@ pub enum ControlReply {
     IdleProbe(Box<IdleProbe>),
     /// `None`: the scrub starts from the beginning.
     ScrubCursor(PgId, Option<Box<crate::scrub::ScrubCursor>>),
-    /// Replaces `Opened` in the reply to `OpenAttachment` for a volume with 4096-byte sectors. The sector size is not a
-    /// field of the grant, because callers build [`AttachGrant`].
-    Opened4Kn(AttachGrant),
     /// In place of `JobWork`, so that a worker that would not copy zeroes does nothing.
     LayerCopy(Box<LayerCopy>),
     /// Wraps a reply that grants data of an encrypted volume, so that a caller without encryption fails instead of
     /// serving ciphertext. [`EncryptionRequest::VolumeKey`](crate::encryption::EncryptionRequest) fetches the key.
     Encrypted(Box<ControlReply>),
     Encryption(Box<crate::encryption::EncryptionReply>),
-    /// Replaces `LayerVolumes` from level 7, where a placement key need not follow from the volume's id.
+    /// The placement key of each layer's volume, or `None` for a retired layer.
     LayerKeys(Vec<(LayerId, Option<u64>)>),
     LocalPools(crate::locality::LocalPools),
     Locks(crate::lock::LockPage),

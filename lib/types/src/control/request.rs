@@ -585,7 +585,8 @@ pub enum ControlRequest {
         name: Name,
         pgs: Option<u32>,
     },
-    /// Read, by an OSD that splits a PG: chunks are stored by layer and placed by volume.
+    /// Read, by an OSD that splits a PG: chunks are stored by layer and placed by volume. Answered by
+    /// [`ControlReply::LayerKeys`].
     LayerVolumes {
         layers: Vec<LayerId>,
     },
@@ -605,6 +606,7 @@ pub enum ControlRequest {
     /// [`CLIENTS_REPORT_BYTES_MAX`](crate::daemon::CLIENTS_REPORT_BYTES_MAX). Kept in the leader's memory for some seconds: in no log.
     ClientsReport {
         gateway: String,
+        #[serde(with = "crate::tagged::binary")]
         report: Vec<u8>,
     },
     /// Read, of the leader's memory. Answered by [`ControlReply::Clients`].
@@ -630,13 +632,9 @@ pub enum ControlRequest {
     OsdStart {
         process: Box<crate::history::OsdProcess>,
         disk: Box<crate::history::DiskEvidence>,
-    },
-    /// Like `OsdStart`, and records the OSD's drives in the same log entry, so that no copy is placed before they are
-    /// known.
-    OsdStartOn {
-        process: Box<crate::history::OsdProcess>,
-        disk: Box<crate::history::DiskEvidence>,
-        hardware: Box<crate::hardware::Hardware>,
+        /// Recorded in the same log entry as the process, so that no copy is placed before the OSD's drives are known.
+        /// `None` keeps the recorded drives.
+        hardware: Option<Box<crate::hardware::Hardware>>,
     },
     /// Drops an OSD's copy of one PG, or of all its PGs, and rebuilds it from the other members.
     OsdResync {
@@ -933,7 +931,7 @@ impl ControlRequest {
             R::OsdResync { .. } => logged(Admin).repeatable(),
             R::OsdSet { .. } => logged(ByRule).repeatable(),
             R::OsdSetClass { .. } => logged(ByRule).repeatable(),
-            R::OsdStart { .. } | R::OsdStartOn { .. } => leader(ByRule).repeatable(),
+            R::OsdStart { .. } => leader(ByRule).repeatable(),
             R::OsdStarting { .. } => leader(ByRule).repeatable(),
             R::OsdStopping { .. } => logged(ByRule).repeatable(),
             R::OsdsUnreachable { .. } => leader(ByRule).repeatable(),

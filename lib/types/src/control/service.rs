@@ -19,7 +19,6 @@ pub struct MdsNode {
     /// Whether the leader has heard it lately.
     pub heard: bool,
     /// The file system that holds its data directory. The daemon fills this in.
-    #[serde(skip)]
     pub host: Option<HostSpace>,
 }
 

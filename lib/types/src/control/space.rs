@@ -65,7 +65,7 @@ impl OverCommit {
 }
 
 /// The host's file system under an OSD's sparse file or a metadata directory, in bytes. It is reported, and never stored.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HostSpace {
     pub total: u64,
     /// What an unprivileged process can still allocate.

@@ -43,6 +43,7 @@ pub struct VolumeInfo {
     pub disk_mode: DiskMode,
     /// What it gives up is overwritten soon.
     pub wipe_freed: bool,
+    #[serde(default, skip_serializing_if = "crate::tagged::is_default")]
     pub qos: Box<Qos>,
     /// The tenant that has the volume through the volume API.
     pub owner: Option<Box<Owner>>,

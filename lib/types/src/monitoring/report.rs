@@ -1,13 +1,10 @@
 //! The report that every daemon sends to the leader once a second.
 
-use super::{DaemonId, DaemonKind, Load};
+use super::{DaemonId, Load};
 use crate::BootId;
 use serde::{Deserialize, Serialize};
 
 pub const CERTIFICATES_MAX: usize = 8;
-/// A flag in the boot id, because older leaders refuse a report with a new field. Older daemons never set it: their
-/// boot id is their start time in nanoseconds.
-const FOLLOWS_CLEAN_STOP: u64 = 1 << 63;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DaemonReport {
@@ -24,24 +21,26 @@ pub struct DaemonReport {
     pub load: Option<Load>,
     /// Set in the last report of a daemon that shuts down cleanly. A metadata node sends no such report.
     pub is_stopping: bool,
+    /// Whether the previous process ended cleanly, although it sent no last report. An OSD never sets it.
+    #[serde(default, skip_serializing_if = "crate::tagged::is_default")]
+    pub follows_clean_stop: bool,
 }
 
 impl DaemonReport {
     /// A report of a running daemon without errors or load.
     pub fn new(id: DaemonId, boot: BootId, info: DaemonInfo, unix_ms: u64) -> DaemonReport {
         let media = MediaCounts::default();
-        DaemonReport { id, boot, info, unix_ms, media, smart_passed: None, load: None, is_stopping: false }
-    }
-
-    /// The boot id of a daemon other than an OSD. `follows_clean_stop` says that the previous process did not crash,
-    /// although it sent no last report.
-    pub fn boot_id(started_unix_ns: u64, follows_clean_stop: bool) -> BootId {
-        BootId((started_unix_ns & !FOLLOWS_CLEAN_STOP) | if follows_clean_stop { FOLLOWS_CLEAN_STOP } else { 0 })
-    }
-
-    /// See [`DaemonReport::boot_id`]. The boot id of an OSD is random, and has no flag.
-    pub fn follows_clean_stop(&self) -> bool {
-        self.id.kind != DaemonKind::Osd && self.boot.0 & FOLLOWS_CLEAN_STOP != 0
+        DaemonReport {
+            id,
+            boot,
+            info,
+            unix_ms,
+            media,
+            smart_passed: None,
+            load: None,
+            is_stopping: false,
+            follows_clean_stop: false,
+        }
     }
 }
 

@@ -1,5 +1,4 @@
-//! Totals and findings that the leader keeps up to date. New ones go here, because callers build
-//! [`MonitorStatus`](super::MonitorStatus).
+//! Totals and findings that the leader keeps up to date.
 
 use super::DaemonId;
 use crate::{Name, PoolId};

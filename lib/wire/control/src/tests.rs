@@ -1,27 +1,39 @@
-//! Every message goes to its proto form, through bytes, and comes back the same; and what is wrong is refused by field.
+//! Every request and answer goes through bytes in both forms and comes back the same, and what is wrong is refused.
 
-use crate::{ProtoError, proto};
+use crate::{AnswerForm, ProtoError, encode_request, proto};
 use ashlar_types::Level;
 use ashlar_types::audit::{AuditEntry, AuditPage};
 use ashlar_types::capability::{Capability, DataPath, KeyRing, Secret, Signature};
 use ashlar_types::control::*;
 use ashlar_types::daemon::{GatewayInfo, LevelReport};
 use ashlar_types::dropped::Dropped;
+use ashlar_types::encryption::{EncryptionReply, EncryptionRequest};
 use ashlar_types::erasure::{Code, Coding};
-use ashlar_types::export::{ExportPolicy, Terms};
+use ashlar_types::export::{ExportPolicy, Principal, Terms};
 use ashlar_types::hardware::{DriveKind, Drives, Hardware};
 use ashlar_types::history::{DiskEvidence, DiskMark, Era, OsdProcess, Position, Rollback};
 use ashlar_types::job::*;
 use ashlar_types::layout::*;
+use ashlar_types::lock::{LockMode, LockRule};
+use ashlar_types::mirror::{MirrorAction, MirrorChange, MirrorContact, MirrorId};
+use ashlar_types::monitoring::{
+    DaemonId, DaemonKind, DaemonLoad, DaemonReport, EventCursor, Load, MediaErrors, MonitorStatus, PathReport,
+    VolumeLoad,
+};
+use ashlar_types::operations::SettingChange;
 use ashlar_types::owner::Owner;
 use ashlar_types::perf::*;
 use ashlar_types::qos::{Limits, Qos, Rate, Share};
 use ashlar_types::records::*;
+use ashlar_types::recovery::{Fault, MoveGoal, MoveJob, RecoveryStatus};
 use ashlar_types::scrub::*;
+use ashlar_types::sites::SiteChange;
+use ashlar_types::source::{Contents, Import, Source};
 use ashlar_types::view::*;
 use ashlar_types::wipe::{FreedWipes, Wipe, WipeInfo, WipePart, WipeReport, WipeState};
 use ashlar_types::*;
 use prost::Message;
+use serde::de::DeserializeOwned;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
 
@@ -29,29 +41,36 @@ fn code() -> Code {
     Code::new(4, 2).expect("a code")
 }
 
-fn name(text: &str) -> Name {
+pub(crate) fn name(text: &str) -> Name {
     Name::new(text).expect("a good name")
 }
 
-fn disk(text: &str) -> DiskName {
+pub(crate) fn disk(text: &str) -> DiskName {
     text.parse().expect("a good name")
 }
 
-/// Plain, proto, bytes, proto, plain.
-fn round_trip<T, P>(value: T)
-where
-    T: Clone + PartialEq + Debug + TryFrom<P, Error = ProtoError>,
-    P: From<T> + Message + Default,
-{
-    let bytes = P::from(value.clone()).encode_to_vec();
-    let proto = P::decode(&bytes[..]).expect("what was written is read");
-    assert_eq!(T::try_from(proto), Ok(value));
+pub(crate) fn through_bytes<M: Message + Default>(message: M) -> M {
+    M::decode(&message.encode_to_vec()[..]).expect("what was written is read")
+}
+
+fn assert_has_every_variant<'a, T: Debug + DeserializeOwned + 'a>(samples: impl Iterator<Item = &'a T>) {
+    let variant =
+        |sample: &T| format!("{sample:?}").chars().take_while(char::is_ascii_alphanumeric).collect::<String>();
+    // It reads "unknown variant `?`, expected one of `A`, `B`".
+    let refusal = tagged::decode::<T>(&tagged::encode(&"?")).expect_err("no such variant").to_string();
+    let mut missing: BTreeSet<String> = refusal.split('`').skip(3).step_by(2).map(str::to_owned).collect();
+    assert!(missing.len() > 10, "{refusal}");
+    for sample in samples {
+        missing.remove(&variant(sample));
+    }
+    assert!(missing.is_empty(), "these have no sample: {missing:?}");
 }
 
 const PG: PgId = PgId { pool: PoolId(3), index: 70_000 };
-const BASE: BaseLayer = BaseLayer { volume: VolumeId(9), layer: LayerId(u64::MAX), size: 1 << 54 };
+pub(crate) const BASE: BaseLayer = BaseLayer { volume: VolumeId(9), layer: LayerId(u64::MAX), size: 1 << 54 };
 const MARK: DiskMark = DiskMark { seen: Position { revision: Revision(8), era: 9 }, batch: 10 };
 const OLDER_PG: PgId = PgId { pool: PoolId(1), index: 2 };
+const HOST: HostSpace = HostSpace { total: 2, available: 1, is_full: true };
 const BOOT: BootId = BootId(u64::MAX);
 const CLUSTER: ClusterId = ClusterId(0x0123_4567_89ab_cdef_0123_4567_89ab_cdef);
 
@@ -214,7 +233,7 @@ fn terms() -> Box<Terms> {
     })
 }
 
-fn snapshot(state: SnapshotState) -> SnapshotInfo {
+pub(crate) fn snapshot(state: SnapshotState) -> SnapshotInfo {
     SnapshotInfo {
         expires_at: Some(9),
         id: SnapshotId(4),
@@ -251,7 +270,7 @@ fn job(kind: JobKind, state: JobState) -> JobInfo {
     }
 }
 
-fn group(state: SnapshotState) -> SnapshotGroupInfo {
+pub(crate) fn group(state: SnapshotState) -> SnapshotGroupInfo {
     let (name, left_out) = (name("g"), vec![name("v"), name("w")]);
     SnapshotGroupInfo { name, taken_at: 1_800_000_000, state, snapshots: vec![snapshot(state)], in_bin: 2, left_out }
 }
@@ -300,7 +319,7 @@ fn origin(snapshot: Option<Name>) -> OriginInfo {
     OriginInfo { base: BASE, volume_name: name("golden"), snapshot, deleted }
 }
 
-fn volume(state: VolumeState) -> VolumeInfo {
+pub(crate) fn volume(state: VolumeState) -> VolumeInfo {
     VolumeInfo {
         id: VolumeId(1),
         owner: Some(Box::new(Owner { id: "i".into(), project: "p".into(), name: None })),
@@ -338,7 +357,7 @@ fn at() -> Condition {
     Condition::At { key: key("quotas/p"), revision: Revision(u64::MAX) }
 }
 
-fn records_change() -> RecordsChange {
+pub(crate) fn records_change() -> RecordsChange {
     RecordsChange {
         conditions: vec![at(), Condition::Unchanged { prefix: "volumes/".into(), since: Revision(7) }],
         command: Some(ControlRequest::VolumeDelete { name: name("v"), with_snapshots: true }),
@@ -351,12 +370,8 @@ fn scope() -> Scope {
     Scope { class: Name::new("ssd").ok(), zone: Name::new("east").ok() }
 }
 
-#[test]
-fn requests_come_back_the_same() {
-    use ControlRequest as R;
-    let gateway = || "g".to_owned();
-    let osd = OsdId(7);
-    let usage = Box::new(OsdUsage {
+fn usage() -> OsdUsage {
+    OsdUsage {
         mark: MARK,
         blocked: Some((OLDER_PG, OsdId(2))),
         dropped: Dropped([1, 2, 3, 4, 5, 6, 7]),
@@ -376,8 +391,136 @@ fn requests_come_back_the_same() {
         overlay_max: 14,
         overlay_full_pgs: 15,
         recoded_rows: 16,
-        host: None,
-    });
+        host: Some(HOST),
+    }
+}
+
+pub(crate) fn grant() -> AttachGrant {
+    let [session, stack] = [4, 5].map(|byte| Signature { key: KeyNumber(3), tag: Secret([byte; 32]) });
+    AttachGrant {
+        shared: true,
+        capability: Some(Box::new(Capability { layers_only: true, session, stack })),
+        terms: terms(),
+        volume: VolumeId(1),
+        first_id: VolumeId(1),
+        name: disk("v@s"),
+        attachment: AttachmentId(2),
+        generation: Generation(3),
+        session: SessionId(4),
+        pool: PoolId(5),
+        placement_key: u64::MAX - 1,
+        stack_revision: StackRevision(6),
+        layers: vec![LayerId(7)],
+        size: 512,
+        sector_size: SectorSize::Bytes512,
+        read_only: true,
+        base: None,
+    }
+}
+
+fn source() -> Source {
+    let contents = Contents::Backup("b".into());
+    Source { address: "h:1".into(), export: "e".into(), size: 512, contents, uses_tls: true }
+}
+
+fn daemon() -> DaemonId {
+    DaemonId::new(DaemonKind::Gateway, "g")
+}
+
+fn load() -> Load {
+    Load { volumes: vec![VolumeLoad::default()], ..Load::default() }
+}
+
+pub(crate) fn daemon_report() -> DaemonReport {
+    let report = DaemonReport::new(daemon(), BootId(1), Default::default(), 2);
+    DaemonReport { load: Some(load()), follows_clean_stop: true, ..report }
+}
+
+/// The requests that are tagged at every level.
+fn requests_without_a_message() -> Vec<ControlRequest> {
+    use ControlRequest as R;
+    let (v, p, text) = (|| name("v"), || name("p"), || "t".to_owned());
+    let (osd, volume, snapshot, epoch) = (OsdId(7), VolumeId(1), SnapshotId(2), Epoch(3));
+    let (schedule, rule) = (ScheduleId(4), LockRule { mode: LockMode::Governance, seconds: 5 });
+    let run = || RunId { schedule, started_at: 6 };
+    let import = Import {
+        name: v(),
+        pool: None,
+        source: source(),
+        rate: Some(1),
+        encrypt: true,
+        sector_size: SectorSize::Bytes4096,
+        wipe_freed: true,
+    };
+    let mirror = MirrorChange { id: MirrorId(1), name: v(), expected: None, at: 2, action: MirrorAction::Sync };
+    let paths = PathReport { from: daemon(), drops_large_packets: vec![osd], slow: vec![], stuck: vec![] };
+    vec![
+        R::ActivityReport(Box::default()),
+        R::ActivityStatus,
+        R::ChangesGrant { volume, snapshot: None, above: LayerId(1) },
+        R::CopyOffer(Box::new(CopyOffer::new(osd, BOOT, vec![OfferedCopy::new(PG, epoch, epoch, true)]))),
+        R::DaemonForget { daemon: daemon() },
+        R::DaemonReport(Box::new(daemon_report())),
+        R::DaemonReport(Box::new(DaemonReport::new(osd.into(), BOOT, Default::default(), 2))),
+        R::DataTlsReset,
+        R::DutyTake { duty: v(), holder: text(), seconds: 1 },
+        R::Encrypt(Box::new(R::VolumeClone { source: disk("v@s"), names: vec![v()], pool: None })),
+        R::Encryption(Box::new(EncryptionRequest::VolumeKey { volume })),
+        R::EpochConfirm { pg: PG, epoch },
+        R::EventList { cursor: EventCursor::NEWEST, limit: 3 },
+        R::GatewayRemove { gateway: text() },
+        R::HealthMute { code: text(), subject: None, reason: text(), error: true, seconds: 1, at: 2 },
+        R::HealthUnmute { code: text(), subject: Some(text()) },
+        R::IdleReport(Box::default()),
+        R::ListPage(Box::new(ListQuery::new(ListKind::Volumes))),
+        R::LoadStatus { volumes_max: 1, volume: Some(volume) },
+        R::LockList { volume: None, after: Some(volume) },
+        R::MaintenanceEnter { host: text(), seconds: 1, at: 2 },
+        R::MaintenanceExit { host: text() },
+        R::MdsBackupDone { at: 1 },
+        R::MediaErrorsClear { osd },
+        R::MirrorChange(Box::new(mirror)),
+        R::MirrorContact { peer: p(), contact: Box::new(MirrorContact::Failed { trouble: text() }) },
+        R::MirrorList(Box::default()),
+        R::MonitorStatus,
+        R::OsdReport(Box::new(OsdReport::new(osd, Fragmentation::default()))),
+        R::OsdStarting { osd, boot: BOOT, io_bytes: 1 },
+        R::OverwriteBegin { name: v(), gateway: text() },
+        R::Passed(Box::default()),
+        R::PathReport(Box::new(paths)),
+        R::PoolPlan { name: p(), change: Box::default() },
+        R::PoolRename { name: p(), to: v() },
+        R::ScheduledCreate { run: run(), name: v(), volumes: vec![volume], taken_at: 1 },
+        R::ScheduledCreateEach { run: run(), name: v(), volumes: vec![volume], taken_at: 1 },
+        R::ScheduledExpire { schedule, snapshots: vec![(volume, snapshot)] },
+        R::ScheduledList { schedule, volumes: None },
+        R::ScrubCursor { pg: PG },
+        R::ScrubProgress { pg: PG, epoch, from: osd, cursor: None },
+        R::SettingList,
+        R::SettingSet { change: SettingChange::OsdOutAfter(None) },
+        R::SiteChange(Box::new(SiteChange::Stretch { pool: p(), zones: Some([text(), text()]), copies: None })),
+        R::SnapshotGrant { volume, snapshot },
+        R::SnapshotKeep { volume: v(), before: Replacement::Restore },
+        R::SnapshotLock { snapshots: vec![disk("v@s")], rule, at: Default::default() },
+        R::SnapshotRename { volume: v(), name: name("s"), to: name("t") },
+        R::SnapshotUnlock { snapshot: disk("v@s") },
+        R::SourceImport(Box::new(import)),
+        R::SourceList,
+        R::SourceSet { name: v(), source: Box::new(source()), accept_change: true },
+        R::SpaceUseOfAll,
+        R::StarvationReport { from: daemon(), delay_ms: 1 },
+        R::Summary,
+        R::VolumeDeleteUnused { volume },
+        R::VolumeUpdate { name: v(), changes: vec![PropertyChange::SetSectorSize(SectorSize::Bytes4096)] },
+    ]
+}
+
+#[test]
+fn requests_come_back_the_same() {
+    use ControlRequest as R;
+    let gateway = || "g".to_owned();
+    let osd = OsdId(7);
+    let usage = Box::new(usage());
     let suspects = vec![(OsdId(1), BOOT), (OsdId(2), BootId(1))];
     let mut requests = vec![
         R::pool_create(name("p"), 3, None, None),
@@ -509,11 +652,12 @@ fn requests_come_back_the_same() {
                 highest_session: SessionId(5),
                 promises: vec![(OLDER_PG, Epoch(6))],
             }),
+            hardware: None,
         },
-        R::OsdStartOn {
+        R::OsdStart {
             process: Box::new(OsdProcess { osd, boot: BOOT, address: "a".into(), host: "h".into(), capacity: 9 }),
             disk: Box::default(),
-            hardware: Box::new(hardware()),
+            hardware: Some(Box::new(hardware())),
         },
         R::OsdResync { osd, pg: None },
         R::OsdResync { osd, pg: Some(OLDER_PG) },
@@ -617,8 +761,14 @@ fn requests_come_back_the_same() {
         R::MdsRemove { node: MdsId(4) },
         R::MdsLead { node: MdsId(4) },
     ]);
+    requests.extend(requests_without_a_message());
+    assert_has_every_variant(requests.iter());
     for request in requests {
-        round_trip::<ControlRequest, proto::ControlRequest>(request);
+        let tagged = encode_request(&request, Level::EIGHT);
+        assert_eq!(AnswerForm::of(&tagged), AnswerForm::Tagged);
+        for message in [tagged, encode_request(&request, Level::SEVEN)] {
+            assert_eq!(ControlRequest::try_from(through_bytes(message)).as_ref(), Ok(&request));
+        }
     }
 }
 
@@ -639,25 +789,7 @@ fn answers_come_back_the_same() {
     use ControlError as E;
     use ControlReply as R;
     let [previous, current, next] = [1, 2, 3].map(|byte| Secret([byte; 32]));
-    let [session, stack] = [4, 5].map(|byte| Signature { key: KeyNumber(3), tag: Secret([byte; 32]) });
-    let grant = AttachGrant {
-        shared: true,
-        capability: Some(Box::new(Capability { layers_only: true, session, stack })),
-        terms: terms(),
-        volume: VolumeId(1),
-        first_id: VolumeId(1),
-        name: disk("v@s"),
-        attachment: AttachmentId(2),
-        generation: Generation(3),
-        session: SessionId(4),
-        pool: PoolId(5),
-        placement_key: u64::MAX - 1,
-        stack_revision: StackRevision(6),
-        layers: vec![LayerId(7)],
-        size: 512,
-        read_only: true,
-        base: None,
-    };
+    let grant = grant();
     let of_clone = AttachGrant { base: Some(BASE), ..grant.clone() };
     let of_deleted = VolumeInfo { origin: Some(Box::new(origin(None))), ..volume(VolumeState::Available) };
     let no_clone = VolumeInfo { origin: None, clones: 0, ..volume(VolumeState::Available) };
@@ -686,8 +818,22 @@ fn answers_come_back_the_same() {
         unmet: vec![],
         copies: BTreeMap::from([(OsdId(1), (2, 0)), (OsdId(2), (0, 2))]),
     };
-    let node =
-        MdsNode { id: MdsId(1), address: "h:1".into(), votes: true, leads: false, behind: 5, heard: true, host: None };
+    let node = MdsNode {
+        id: MdsId(1),
+        address: "h:1".into(),
+        votes: true,
+        leads: false,
+        behind: 5,
+        heard: true,
+        host: Some(HOST),
+    };
+    let (osd, with) = (OsdId(1), OsdId(2));
+    let goals =
+        [MoveGoal::Drain(osd), MoveGoal::Replace { osd, with }, MoveGoal::Reweight(osd), MoveGoal::Replicas(PoolId(3))];
+    let move_job = |goal| MoveJob { id: JobId(4), goal, paused: true, done: 5, left: 6, seconds_left: Some(7) };
+    let faults = vec![(osd, Fault::Slow), (osd, Fault::CutFromGateway), (osd, Fault::CutFrom(with))];
+    let media = [(osd, MediaErrors::default())].into();
+    let large_sectors = R::Opened(AttachGrant { sector_size: SectorSize::Bytes4096, ..of_clone.clone() });
     let answers: Vec<Result<ControlReply, ControlError>> = vec![
         Ok(R::Levels(LevelReport {
             cluster: Level::SEVEN,
@@ -711,7 +857,23 @@ fn answers_come_back_the_same() {
         Ok(R::MovePlan(Box::default())),
         Ok(R::LayerKeys(vec![(LayerId(3), Some(u64::MAX)), (LayerId(4), None)])),
         Ok(R::LocalPools(ashlar_types::locality::LocalPools([(PoolId(1), 300)].into()))),
-        Ok(R::LayerVolumes(vec![(LayerId(3), Some(VolumeId(2))), (LayerId(4), None)])),
+        Ok(R::Recovery(RecoveryStatus { faults, jobs: goals.map(move_job).into() })),
+        Ok(R::Monitor(Box::new(MonitorStatus { media, ..MonitorStatus::default() }))),
+        Ok(R::Load(vec![DaemonLoad { id: daemon(), host: "h".into(), load: load() }])),
+        Ok(R::Events(Default::default())),
+        Ok(R::Mirrors(Box::default())),
+        Ok(R::Scheduled(Vec::new())),
+        Ok(R::IdleProbe(Box::default())),
+        Ok(R::Activity(Box::default())),
+        Ok(R::Summary(Default::default())),
+        Ok(R::ScrubCursor(OLDER_PG, None)),
+        Ok(R::Settings(Default::default())),
+        Ok(R::Locks(Default::default())),
+        Ok(R::Source(Box::new(source()))),
+        Ok(R::Importing(Vec::new())),
+        Ok(R::Encryption(Box::new(EncryptionReply::Key(None)))),
+        Ok(R::Page { items: Box::new(R::Attachments(vec![attachment()])), next: Some(VolumeId(2)) }),
+        Ok(R::RecordsChanged { revision: Revision(1), reply: Some(Box::new(R::Bin(vec![binned()]))) }),
         Ok(R::MovePlan(Box::new(plan))),
         Ok(R::MdsNodes(vec![node])),
         Ok(R::RecordsChanged { revision: Revision(1), reply: None }),
@@ -747,7 +909,8 @@ fn answers_come_back_the_same() {
         Ok(R::Attachments(vec![attachment(), attachment()])),
         Ok(R::Volumes(vec![of_deleted, no_clone])),
         Ok(R::Opened(grant.clone())),
-        Ok(R::Opened4Kn(of_clone.clone())),
+        Ok(R::Encrypted(Box::new(large_sectors.clone()))),
+        Ok(large_sectors),
         Ok(R::LayerCopy(Box::new(ashlar_types::job::LayerCopy {
             work: JobWork { job: job(JobKind::Flatten, JobState::Running), grant: of_clone.clone() },
             source: grant,
@@ -766,7 +929,7 @@ fn answers_come_back_the_same() {
             ],
             leader: MdsId(2),
             address: text(),
-            usage: vec![(OsdId(1), OsdUsage { total: 4, used: 3, ..OsdUsage::default() })],
+            usage: vec![(OsdId(1), usage())],
             volumes_kept: 5,
             volumes_in_bin: 6,
             bin_bytes: u64::MAX,
@@ -791,62 +954,103 @@ fn answers_come_back_the_same() {
         Err(E::Busy),
         Err(E::Conflict(at())),
     ];
+    assert_has_every_variant(answers.iter().flatten());
+    assert_has_every_variant(answers.iter().filter_map(|answer| answer.as_ref().err()));
     for answer in answers {
-        let bytes = proto::ControlAnswer::from(answer.clone()).encode_to_vec();
-        let proto = proto::ControlAnswer::decode(&bytes[..]).expect("what was written is read");
-        assert_eq!(Result::<ControlReply, ControlError>::try_from(proto), Ok(answer));
+        for form in [AnswerForm::Tagged, AnswerForm::Protobuf { tells_sector_size: true }] {
+            let message = through_bytes(form.encode(answer.clone()));
+            assert_eq!(Result::<ControlReply, ControlError>::try_from(message).as_ref(), Ok(&answer));
+        }
     }
-    round_trip::<ClusterView, proto::ClusterView>(view());
+}
+
+fn received(bytes: Vec<u8>) -> Result<ControlRequest, ProtoError> {
+    let request = Some(proto::control_request::Request::Tagged(bytes));
+    proto::ControlRequest { level: Level::NEWEST.0, request }.try_into()
+}
+
+/// Receives the request after `old` was replaced in its tagged form.
+fn tampered(request: &ControlRequest, old: &[u8], new: &[u8]) -> Result<ControlRequest, ProtoError> {
+    let bytes = tagged::encode(request);
+    let at = bytes.windows(old.len()).position(|window| window == old).expect("the bytes to replace");
+    received([&bytes[..at], new, &bytes[at + old.len()..]].concat())
 }
 
 #[test]
-fn what_is_wrong_is_refused_by_field() {
-    let request = |kind| ControlRequest::try_from(proto::ControlRequest { level: 0, request: Some(kind) });
-    use proto::control_request::Request as Kind;
-    let missing = ControlRequest::try_from(proto::ControlRequest { level: 0, request: None });
-    assert_eq!(missing, Err(ProtoError::Missing("ControlRequest.request")));
-    let create = proto::PoolCreate { name: "p".into(), replicas: 300, ..Default::default() };
-    assert_eq!(request(Kind::PoolCreate(create)), Err(ProtoError::Range { field: "PoolCreate.replicas", found: 300 }));
-    let show = request(Kind::VolumeShow(proto::VolumeShow { name: "a b".into() }));
-    assert!(matches!(show, Err(ProtoError::Name { field: "VolumeShow.name", .. })));
-    let attach = proto::Attach { name: "v".into(), mode: 99, ..Default::default() };
-    assert_eq!(request(Kind::Attach(attach)), Err(ProtoError::Missing("Attach.mode")));
-    let attach = request(Kind::Attach(proto::Attach { name: "v@".into(), ..Default::default() }));
-    assert!(matches!(attach, Err(ProtoError::Name { field: "Attach.name", .. })));
-    let state = SnapshotInfo::try_from(proto::SnapshotInfo { state: 9, ..snapshot(SnapshotState::Creating).into() });
-    assert_eq!(state, Err(ProtoError::Missing("SnapshotInfo.state")));
-    let of =
-        SnapshotGroupInfo::try_from(proto::SnapshotGroupInfo { state: 9, ..group(SnapshotState::Creating).into() });
-    assert_eq!(of, Err(ProtoError::Missing("SnapshotGroupInfo.state")));
-    let create = proto::SnapshotGroupCreate { name: "g".into(), volumes: vec!["v@s".into()], taken_at: 0 };
-    let create = request(Kind::SnapshotGroupCreate(create));
-    assert!(matches!(create, Err(ProtoError::Name { field: "SnapshotGroupCreate.volumes", .. })));
-    let restore = request(Kind::BinRestore(proto::BinRestore { volume: 1, name: Some("v@s".into()) }));
-    assert!(matches!(restore, Err(ProtoError::Name { field: "BinRestore.name", .. })));
-    let mode = request(Kind::VolumeSetMode(proto::VolumeSetMode { names: vec!["v".into()], mode: 9 }));
-    assert_eq!(mode, Err(ProtoError::Range { field: "VolumeSetMode.mode", found: 9 }));
-    let clone = proto::VolumeClone { source: "v@s".into(), names: vec!["a".into(), "b c".into()], pool: None };
-    let clone = request(Kind::VolumeClone(clone));
-    assert!(matches!(clone, Err(ProtoError::Name { field: "VolumeClone.names", .. })));
-    let clone = request(Kind::VolumeClone(proto::VolumeClone { source: "v@".into(), ..Default::default() }));
-    assert!(matches!(clone, Err(ProtoError::Name { field: "VolumeClone.source", .. })));
-    let mut info = proto::VolumeInfo::from(volume(VolumeState::Available));
-    info.origin = Some(proto::OriginInfo { volume_name: "v".into(), ..Default::default() });
-    assert_eq!(VolumeInfo::try_from(info), Err(ProtoError::Missing("OriginInfo.base")));
-    let change = proto::PgChange { pg: None, epoch: 1, from: 1, change: None };
-    assert_eq!(request(Kind::PgChange(change)), Err(ProtoError::Missing("PgChange.pg")));
-    let start = proto::ScrubStart { target: Some(proto::ScrubTarget { target: None }), deep: false };
-    assert_eq!(request(Kind::ScrubStart(start)), Err(ProtoError::Missing("ScrubTarget.target")));
-    let done = proto::ScrubDone { pg: Some(proto::PgId::default()), ..Default::default() };
-    assert_eq!(request(Kind::ScrubDone(done)), Err(ProtoError::Missing("ScrubDone.report")));
-    let mut change = proto::RecordsChange::from(records_change());
-    change.delete = vec!["a b".into()];
-    let change = request(Kind::RecordsChange(Box::new(change)));
-    assert!(matches!(change, Err(ProtoError::RecordKey { field: "RecordsChange.delete", .. })));
-    let mut change = proto::RecordsChange::from(records_change());
-    change.conditions[0].condition = None;
-    let change = request(Kind::RecordsChange(Box::new(change)));
-    assert_eq!(change, Err(ProtoError::Missing("RecordCondition.condition")));
+fn a_tagged_request_with_a_bad_name_key_number_or_variant_is_refused() {
+    use ControlRequest as R;
+    let coded = R::PoolCreate { spec: Box::new(PoolSpec::coded(name("p"), code(), None)), code: Some(code()) };
+    let cases: [(R, &[u8], &[u8]); 7] = [
+        (R::VolumeShow { name: name("xyz") }, b"xyz", b"x z"),
+        (R::Detach { name: disk("v@xyz"), gateway: None }, b"xyz", b"x@z"),
+        (R::RecordsOf { prefix: String::new(), after: Some(key("xyz")) }, b"xyz", b"x z"),
+        (R::pool_create(name("p"), 3, None, None), b"replicas\x03", b"replicas\xcd\x01\x2c"),
+        (coded, b"code\x92\x04", b"code\x92\x01"),
+        (R::VolumeSet { name: name("v"), provision: Provision::Thin }, b"Thin", b"Slim"),
+        (R::VolumeExtend { name: name("v"), size: 1 }, b"\x82\xa4name\xa1v", b"\x81"),
+    ];
+    for (request, old, new) in cases {
+        assert!(matches!(tampered(&request, old, new), Err(ProtoError::Tagged { .. })), "{request:?}");
+    }
+    assert!(matches!(received(vec![0xc1]), Err(ProtoError::Tagged { .. })));
+}
+
+#[test]
+fn both_forms_check_access_lists_nesting_and_disk_marks() {
+    use ControlRequest as R;
+    let in_records =
+        |command| R::RecordsChange(Box::new(RecordsChange { command: Some(command), ..Default::default() }));
+    let encrypt = |request| R::Encrypt(Box::new(request));
+    let allow = vec![Principal::Network { address: [10, 0, 0, 0].into(), prefix: 33 }];
+    let policy = Box::new(ExportPolicy { allow, ..ExportPolicy::default() });
+    let set = R::AttachmentSetPolicy { name: disk("v"), attachment: AttachmentId(1), policy: policy.clone() };
+    let attach = R::Attach { name: disk("v"), gateway: "g".into(), mode: AttachMode::Force, read_only: true, policy };
+    let start = |batch| R::OsdStart {
+        process: Box::new(OsdProcess { osd: OsdId(1), boot: BOOT, address: "a".into(), host: "h".into(), capacity: 9 }),
+        disk: Box::new(DiskEvidence { mark: DiskMark { batch, ..DiskMark::default() }, ..DiskEvidence::default() }),
+        hardware: None,
+    };
+    for level in [Level::SEVEN, Level::EIGHT] {
+        let sent = |request: R| ControlRequest::try_from(encode_request(&request, level));
+        for request in [set.clone(), attach.clone(), in_records(attach.clone())] {
+            assert!(matches!(sent(request), Err(ProtoError::Principal(_))));
+        }
+        assert!(sent(in_records(encrypt(R::PoolList))).is_ok());
+        assert!(matches!(sent(in_records(encrypt(encrypt(R::PoolList)))), Err(ProtoError::Range { .. })));
+        assert_eq!(sent(start(5)), Ok(start(0)));
+    }
+}
+
+#[test]
+fn an_unknown_field_is_skipped_only_in_a_report() {
+    let (osd, boot) = (OsdId(1), BOOT);
+    let report = ControlRequest::OsdStarting { osd, boot, io_bytes: 2 };
+    assert_eq!(tampered(&report, b"\x83\xa3osd", b"\x84\xa3new\x01\xa3osd"), Ok(report));
+    let logged = tampered(&ControlRequest::OsdStopping { osd, boot }, b"\x82\xa3osd", b"\x83\xa3new\x01\xa3osd");
+    assert!(matches!(logged, Err(ProtoError::Tagged { source: tagged::TaggedError::UnknownField(_), .. })));
+}
+
+#[test]
+fn a_tagged_answer_is_checked_too() {
+    use ControlReply as R;
+    let pool = PoolInfo { pg_count: 0, ..view().pools[&PoolId(3)].clone() };
+    let page = R::Page { items: Box::new(R::Done { revision: Revision(1) }), next: None };
+    for reply in [R::Pool(pool.clone()), R::Pools(vec![pool]), page, R::View(Box::default())] {
+        let answer = Some(proto::control_answer::Answer::Tagged(tagged::encode(&Ok::<_, ControlError>(&reply))));
+        assert!(Result::<ControlReply, ControlError>::try_from(proto::ControlAnswer { answer }).is_err(), "{reply:?}");
+    }
+}
+
+#[test]
+fn a_heartbeat_comes_back_the_same() {
+    let (suspects, layers, usage) = (vec![(OsdId(2), BOOT)], vec![(LayerId(5), 6)], Box::new(usage()));
+    let heartbeat =
+        OsdHeartbeat { osd: OsdId(1), boot: BOOT, suspects, usage, view: Revision(7), layers, perf: perf() };
+    assert_eq!(OsdHeartbeat::from(through_bytes(proto::OsdHeartbeat::from(heartbeat.clone()))), heartbeat);
+}
+
+#[test]
+fn a_wrong_view_is_refused_by_field() {
     let mut wrong = proto::ClusterView::from(view());
     wrong.cluster.pop();
     let length = ProtoError::Length { field: "ClusterView.cluster", found: 15, expected: 16 };
@@ -871,120 +1075,23 @@ fn histograms_of_other_versions_are_taken_as_far_as_they_are_understood() {
     assert_eq!(counts, [(Stage::Write, u64::MAX)]);
 }
 
-/// Who doesn't know clones would take the grant of one for that of an empty volume.
-#[test]
-fn the_grant_of_a_clone_is_told_in_a_field_of_its_own() {
-    use proto::control_reply::Reply as Kind;
-    let grant = |base| AttachGrant {
-        shared: false,
-        capability: None,
-        terms: Box::default(),
-        volume: VolumeId(1),
-        first_id: VolumeId(1),
-        name: disk("v"),
-        attachment: AttachmentId(2),
-        generation: Generation(3),
-        session: SessionId(4),
-        pool: PoolId(5),
-        placement_key: 6,
-        stack_revision: StackRevision(7),
-        layers: vec![LayerId(8)],
-        size: 512,
-        read_only: false,
-        base,
-    };
-    let reply = |base| proto::ControlReply::from(ControlReply::Opened(grant(base))).reply;
-    assert!(matches!(reply(None), Some(Kind::Opened(_))));
-    let Some(Kind::OpenedClone(of_clone)) = reply(Some(BASE)) else { panic!("in a field of its own") };
-    let without = Kind::OpenedClone(proto::AttachGrant { base: None, ..of_clone });
-    let refused = ControlReply::try_from(proto::ControlReply { reply: Some(without) });
-    assert_eq!(refused, Err(ProtoError::Missing("AttachGrant.base")));
-
-    // An older client would put the chunks of a slice into the wrong PGs, so it must not find a valid name.
-    let sliced = AttachGrant { placement_key: ashlar_types::locality::Slice::new(0, 2, 8).key(), ..grant(None) };
-    assert_eq!(proto::AttachGrant::from(sliced.clone()).name, "");
-    round_trip::<_, proto::AttachGrant>(sliced);
-}
-
-/// A change of golden/control-v1.hex is a change of the protocol: only ever add to it, and say so in the commit's first line.
+/// A change of golden/control-v1.hex is a change of the protocol. docs/internals/protocol.md says how to renew it.
 #[test]
 fn the_descriptor_is_the_golden_one() {
     let descriptor = include_bytes!(concat!(env!("OUT_DIR"), "/descriptor.bin"));
     let hex: String = descriptor.iter().map(|b| format!("{b:02x}")).collect();
     let lines: Vec<&str> = hex.as_bytes().chunks(120).map(|c| std::str::from_utf8(c).expect("hex")).collect();
     let golden = include_str!("../golden/control-v1.hex");
-    assert!(
-        golden.lines().eq(lines.iter().copied()),
-        "proto/control.proto is not the golden one:\n{}",
-        lines.join("\n")
-    );
+    assert!(golden.lines().eq(lines.iter().copied()), "the descriptor is not the golden one:\n{}", lines.join("\n"));
 }
 
 #[test]
 fn no_protobuf_message_is_added_to_those_of_the_releases() {
-    let messages = include_str!("../proto/control.proto").lines().filter(|line| line.starts_with("message ")).count();
-    assert_eq!(messages, 218, "use the tagged encoding for anything new: docs/internals/control-plane.md");
-}
-
-#[test]
-fn requests_of_released_versions_keep_their_messages() {
-    use proto::control_request::Request as Kind;
-    let sent = |request| proto::ControlRequest::from(request).request.expect("a message");
-    let create = |wipe_freed| ControlRequest::VolumeCreate {
-        name: name("v"),
-        size: 512,
-        pool: None,
-        provision: Provision::Thin,
-        wipe_freed,
-    };
-    assert!(matches!(sent(create(false)), Kind::VolumeCreate(_)));
-    assert!(matches!(sent(create(true)), Kind::VolumeCreateWiping(_)));
-    assert!(matches!(sent(ControlRequest::pool_create(name("p"), 3, None, None)), Kind::PoolCreate(_)));
-    let attach = ControlRequest::Attach {
-        name: disk("v"),
-        gateway: "g".into(),
-        mode: AttachMode::Shared,
-        read_only: false,
-        policy: Box::default(),
-    };
-    assert!(matches!(sent(attach), Kind::Attach(_)));
-}
-
-#[test]
-fn a_tagged_request_is_refused_if_it_is_malformed_or_has_a_message() {
-    let received = |bytes| {
-        let request = Some(proto::control_request::Request::Tagged(bytes));
-        ControlRequest::try_from(proto::ControlRequest { level: 5, request })
-    };
-    assert!(matches!(received(vec![0xc1]), Err(ProtoError::Tagged { .. })));
-    assert!(received(ashlar_types::tagged::encode(&ControlRequest::PoolList)).is_err());
-}
-
-#[test]
-fn monitoring_messages_survive_the_wire() {
-    use ashlar_types::monitoring::*;
-    let id = DaemonId::new(DaemonKind::Gateway, "g");
-    let load = Load { volumes: vec![VolumeLoad::default()], ..Load::default() };
-    let report = DaemonReport::new(id.clone(), BootId(1), DaemonInfo::default(), 2);
-    for request in [
-        ControlRequest::DaemonReport(Box::new(DaemonReport { load: Some(load.clone()), ..report })),
-        ControlRequest::MonitorStatus,
-        ControlRequest::EventList { cursor: EventCursor::NEWEST, limit: 3 },
-    ] {
-        assert_eq!(proto::ControlRequest::from(request.clone()).try_into(), Ok(request));
-    }
-    let media = [(OsdId(1), MediaErrors::default())].into();
-    for reply in [
-        ControlReply::Monitor(Box::new(MonitorStatus { media, ..MonitorStatus::default() })),
-        ControlReply::Load(vec![DaemonLoad { id, host: "h".into(), load }]),
-        ControlReply::Events(EventPage::default()),
-        ControlReply::Mirrors(Box::default()),
-        ControlReply::Scheduled(Vec::new()),
-        ControlReply::IdleProbe(Box::default()),
-        ControlReply::Activity(Box::default()),
-        ControlReply::Summary(Default::default()),
-        ControlReply::ScrubCursor(OLDER_PG, None),
-    ] {
-        assert_eq!(proto::ControlReply::from(reply.clone()).try_into(), Ok(reply));
-    }
+    let files = [
+        include_str!("../proto/control.proto"),
+        include_str!("../proto/streams.proto"),
+        include_str!("release_0_4/requests.proto"),
+    ];
+    let messages = files.into_iter().flat_map(str::lines).filter(|line| line.starts_with("message ")).count();
+    assert_eq!(messages, 214, "use the tagged encoding for anything new: docs/internals/control-plane.md");
 }

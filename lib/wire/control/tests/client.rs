@@ -4,14 +4,16 @@ use ashlar_types::control::{ControlError, ControlReply, ControlRequest, MdsNode,
 use ashlar_types::layout::Layout;
 use ashlar_types::view::ClusterView;
 use ashlar_types::{BootId, ClusterId, Level, MdsId, Name, OsdId, Revision, VolumeId};
+use ashlar_wire_control::proto::control_request::Request as Kind;
 use ashlar_wire_control::proto::control_server::{Control, ControlServer};
-use ashlar_wire_control::{ControlClient, ControlClientError, LEVEL_HEADER, proto};
+use ashlar_wire_control::{AnswerForm, ControlClient, ControlClientError, LEVEL_HEADER, encode_request, proto};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio_stream::wrappers::ReceiverStream;
+use tonic::metadata::MetadataMap;
 use tonic::transport::server::TcpIncoming;
-use tonic::{Request, Response, Status, Streaming};
+use tonic::{Code, Request, Response, Status, Streaming};
 
 /// What a node does with a request.
 type Script = Arc<dyn Fn(usize, ControlRequest) -> Act + Send + Sync>;
@@ -28,6 +30,8 @@ struct Node {
     script: Script,
     asked: Arc<Mutex<usize>>,
     has_listed: Arc<AtomicBool>,
+    /// For each request, whether it was tagged.
+    were_tagged: Arc<Mutex<Vec<bool>>>,
     release: Release,
 }
 
@@ -37,6 +41,8 @@ enum Release {
     This(Level),
     /// It sends no level in a header, and none in views below level 6.
     Older(Option<Level>),
+    /// It reads only tagged requests.
+    Next,
 }
 
 impl Node {
@@ -48,7 +54,8 @@ impl Node {
         release: Release,
         script: impl Fn(usize, ControlRequest) -> Act + Send + Sync + 'static,
     ) -> (String, Node) {
-        let node = Node { script: Arc::new(script), asked: Arc::default(), has_listed: Arc::default(), release };
+        let (asked, has_listed, were_tagged) = Default::default();
+        let node = Node { script: Arc::new(script), asked, has_listed, were_tagged, release };
         let incoming = TcpIncoming::bind("127.0.0.1:0".parse().expect("an address")).expect("a port");
         let address = incoming.local_addr().expect("bound").to_string();
         let server = tonic::transport::Server::builder().add_service(ControlServer::new(node.clone()));
@@ -64,10 +71,25 @@ impl Node {
 #[tonic::async_trait]
 impl Control for Node {
     async fn request(&self, request: Request<proto::ControlRequest>) -> Result<Response<proto::ControlAnswer>, Status> {
+        let is_tagged = |message: &proto::ControlRequest| matches!(message.request, Some(Kind::Tagged(_)));
+        let (form, was_tagged) = (AnswerForm::of(request.get_ref()), is_tagged(request.get_ref()));
+        self.were_tagged.lock().expect("no panic").push(was_tagged);
         let request = ControlRequest::try_from(request.into_inner()).expect("readable");
+        let (is_readable, level) = match self.release {
+            Release::This(level) => (true, Some(level)),
+            Release::Older(_) => (was_tagged == is_tagged(&encode_request(&request, Level::SEVEN)), None),
+            Release::Next => (was_tagged, Some(Level::EIGHT)),
+        };
+        let mut headers = MetadataMap::new();
+        if let Some(level) = level {
+            headers.insert(LEVEL_HEADER, level.0.into());
+        }
+        if !is_readable {
+            return Err(Status::with_metadata(Code::InvalidArgument, "in the other form", headers));
+        }
         let is_first_list = request == ControlRequest::MdsList && !self.has_listed.swap(true, Ordering::Relaxed);
         // A client begins by asking for the level, which is no part of the scripts for this release.
-        let act = if is_first_list && matches!(self.release, Release::This(_)) {
+        let act = if is_first_list && level.is_some() {
             done()
         } else {
             let mut asked = self.asked.lock().expect("no panic");
@@ -76,10 +98,8 @@ impl Control for Node {
         };
         match act {
             Act::Answer(result) => {
-                let mut response = Response::new(proto::ControlAnswer::from(result));
-                if let Release::This(level) = self.release {
-                    response.metadata_mut().insert(LEVEL_HEADER, level.0.into());
-                }
+                let mut response = Response::new(form.encode(result));
+                *response.metadata_mut() = headers;
                 Ok(response)
             }
             Act::Break => Err(Status::unavailable("gone")),
@@ -96,6 +116,7 @@ impl Control for Node {
         let level = match self.release {
             Release::This(level) => Some(level),
             Release::Older(level) => level,
+            Release::Next => Some(Level::EIGHT),
         };
         let view = ClusterView { revision, ..view_at(level) };
         let item = proto::WatchItem { item: Some(view.into()) };
@@ -346,6 +367,30 @@ async fn the_refusal_of_a_cluster_below_the_oldest_level_is_an_outage_and_no_oth
         let error = ControlClient::new([address]).expect("a good address").request(request).await.expect_err("refused");
         assert_eq!((error.needs_finish(), error.is_outage(), error.to_string()), (is_outage, is_outage, "why".into()));
     }
+}
+
+#[tokio::test]
+async fn requests_are_tagged_once_a_node_has_told_level_eight() {
+    // The first request of each case asks for the level.
+    let cases: [(Release, &[bool]); 3] = [
+        (Release::This(Level::SEVEN), &[false, false]),
+        (Release::This(Level::EIGHT), &[false, true]),
+        (Release::Next, &[false, true, true]),
+    ];
+    for (release, expected) in cases {
+        let (address, node) = Node::start_of(release, |_, _| done()).await;
+        ControlClient::new([address]).expect("a good address").request(create()).await.expect("done");
+        assert_eq!(*node.were_tagged.lock().expect("no panic"), expected);
+    }
+}
+
+#[tokio::test]
+async fn an_older_node_that_has_missed_the_raise_gets_its_own_form() {
+    let (older, node) = Node::start_of(Release::Older(Some(Level::SEVEN)), |_, _| done()).await;
+    let redirect = move |_, _| Act::Answer(Err(ControlError::NotLeader { leader: Some(older.clone()) }));
+    let (first, _) = Node::start(redirect).await;
+    ControlClient::new([first]).expect("a good address").request(create()).await.expect("done");
+    assert_eq!(*node.were_tagged.lock().expect("no panic"), [true, false]);
 }
 
 #[test]

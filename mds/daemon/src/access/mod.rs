@@ -126,12 +126,8 @@ impl Asker<'_> {
             R::OsdSet { osd, .. } | R::OsdSetClass { osd, .. } | R::OsdRemove { osd } => self.is_creating(*osd),
             R::OsdRegister { osd, host, .. } => self.is_osd_host(host).and_then(|()| self.runs(*osd)),
             // Metadata that does not know the OSD may be outdated, which only the evidence can show.
-            R::OsdStart { process, .. } | R::OsdStartOn { process, .. } if state.osd_info(process.osd).is_none() => {
-                self.is_osd_host(&process.host)
-            }
-            R::OsdStart { process, .. } | R::OsdStartOn { process, .. } => {
-                self.is_osd_host(&process.host).and_then(|()| self.runs(process.osd))
-            }
+            R::OsdStart { process, .. } if state.osd_info(process.osd).is_none() => self.is_osd_host(&process.host),
+            R::OsdStart { process, .. } => self.is_osd_host(&process.host).and_then(|()| self.runs(process.osd)),
             R::CapabilityKeys => self.is(&[Osd], "read the capability keys"),
             R::EpochConfirm { .. } | R::LayerVolumes { .. } | R::ScrubCursor { .. } => self.is(&[Osd], "act as an OSD"),
             R::CopyOffer(offer) => self.runs(offer.osd),
@@ -244,7 +240,7 @@ impl Asker<'_> {
 fn longest_text(request: &ControlRequest) -> usize {
     match request {
         ControlRequest::RegisterGateway { nbd_address, nbd_socket, .. } => nbd_address.len().max(nbd_socket.len()),
-        ControlRequest::OsdStart { process, .. } | ControlRequest::OsdStartOn { process, .. } => process.address.len(),
+        ControlRequest::OsdStart { process, .. } => process.address.len(),
         ControlRequest::OsdRegister { address: text, .. }
         | ControlRequest::JobProgress { trouble: Some(text), .. }
         | ControlRequest::ShrinkEnd { refusal: Some(text), .. } => text.len(),

@@ -154,9 +154,7 @@ fn difference(state: &ClusterState, mut wanted: BTreeMap<RecordKey, Vec<u8>>) ->
 /// The OSD that sends this request when it starts, or while it runs.
 pub(crate) fn osd_of(request: &ControlRequest) -> Option<DaemonId> {
     match request {
-        ControlRequest::OsdStart { process, .. } | ControlRequest::OsdStartOn { process, .. } => {
-            Some(process.osd.into())
-        }
+        ControlRequest::OsdStart { process, .. } => Some(process.osd.into()),
         ControlRequest::DaemonReport(report) if report.id.kind == DaemonKind::Osd => Some(report.id.clone()),
         _ => None,
     }

@@ -143,7 +143,7 @@ impl Sealer {
                 }
                 return Ok(());
             }
-            ControlReply::Opened(grant) | ControlReply::Opened4Kn(grant) => vec![grant],
+            ControlReply::Opened(grant) => vec![grant],
             ControlReply::JobWork(work) => vec![&mut work.grant],
             ControlReply::LayerCopy(copy) => vec![&mut copy.work.grant, &mut copy.source],
             _ => return Ok(()),

@@ -46,7 +46,7 @@ impl Control for Service {
     async fn request(&self, request: Request<proto::ControlRequest>) -> Result<Response<proto::ControlAnswer>, Status> {
         let request = ControlRequest::try_from(request.into_inner()).expect("a readable request");
         let refused = match &request {
-            ControlRequest::OsdStartOn { process, .. } => {
+            ControlRequest::OsdStart { process, .. } => {
                 let OsdProcess { osd: id, boot, address, host, capacity } = (**process).clone();
                 self.view
                     .lock()

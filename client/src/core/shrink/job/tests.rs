@@ -30,6 +30,7 @@ fn grant(size: u64) -> ControlReply {
         stack_revision: StackRevision(1),
         layers: vec![LayerId(1)],
         size,
+        sector_size: Default::default(),
         read_only: false,
         shared: false,
         base: None,

@@ -4,11 +4,11 @@
 //! therefore finds one heartbeat of each OSD when it wakes up, and no other work.
 
 use super::level::log_wait;
-use super::nodes::{Link, Nodes};
+use super::nodes::{Link, Nodes, stub};
 use super::{Backoff, ControlClientError, REPORT_PERIOD};
 use crate::proto;
 use crate::proto::heartbeat_answer::Answer;
-use ashlar_types::control::{ControlError, ControlReply, ControlRequest, OsdHeartbeat};
+use ashlar_types::control::{ControlError, ControlRequest, OsdHeartbeat};
 use ashlar_types::{BoxFuture, Revision};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -140,7 +140,7 @@ impl HeartbeatStream {
                 return Err(self.unreachable());
             };
             if self.streams.values().any(|stream| stream.is_answer_owed) {
-                refuse_follower(&link).await?;
+                refuse_follower(&self.nodes, &link).await?;
             }
             self.streams.insert(address.to_owned(), Stream::open(&link));
         }
@@ -189,10 +189,10 @@ impl HeartbeatStream {
 
 /// Fails if the node says that it does not lead. A late leader would miss what a heartbeat to a follower reports, and
 /// the OSD would then send it all its layers again.
-async fn refuse_follower(link: &Link) -> Result<(), ControlError> {
-    let (mut client, question) = (link.stub(), proto::ControlRequest::from(ControlRequest::MdsList));
-    let Ok(Ok(reply)) = timeout(FOLLOWER_LIMIT, client.request(question)).await else { return Ok(()) };
-    match Result::<ControlReply, ControlError>::try_from(reply.into_inner()) {
+async fn refuse_follower(nodes: &Nodes, link: &Link) -> Result<(), ControlError> {
+    let request = ControlRequest::MdsList;
+    let Ok(Ok(response)) = timeout(FOLLOWER_LIMIT, nodes.send(link, &request)).await else { return Ok(()) };
+    match response.answer {
         Ok(Err(refusal @ ControlError::NotLeader { .. })) => Err(refusal),
         _ => Ok(()),
     }
@@ -200,7 +200,7 @@ async fn refuse_follower(link: &Link) -> Result<(), ControlError> {
 
 impl Stream {
     fn open(link: &Link) -> Stream {
-        let (mut client, (sender, receiver)) = (link.stub(), mpsc::channel(1));
+        let (mut client, (sender, receiver)) = (stub(&link.channel), mpsc::channel(1));
         let opening = async move { Ok(client.heartbeats(ReceiverStream::new(receiver)).await?.into_inner()) };
         Stream {
             sender,

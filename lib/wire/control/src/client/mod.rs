@@ -11,15 +11,16 @@ mod heartbeats;
 mod level;
 mod nodes;
 mod replacement;
+mod send;
 mod watch;
 
 pub use backoff::Backoff;
 pub use delegation::{claimed_user, on_behalf_of, presented_ticket, with_current_user, with_ticket};
 pub use enrol::{Applicant, Joined};
 pub use heartbeats::{HEARTBEAT_PERIOD, HeartbeatStream};
-pub use level::LEVEL_HEADER;
+pub use send::{LEVEL_HEADER, Response, request_on};
 
-use crate::{DialError, Interest, Machine, ProtoError, ReplyFuture, Security, Untrusted, proto, resolver};
+use crate::{DialError, Interest, Machine, ProtoError, ReplyFuture, Security, Untrusted, resolver};
 use ashlar_trust::{Credentials, TrustError};
 use ashlar_types::control::{ControlError, ControlReply, ControlRequest, ListQuery};
 use ashlar_types::view::ClusterView;
@@ -243,18 +244,17 @@ impl ControlClient {
             let (answers, mut answered) = mpsc::channel(1);
             for address in self.nodes.addresses() {
                 let (nodes, answers) = (self.nodes.clone(), answers.clone());
-                let message = proto::ControlRequest::from(request.clone());
+                let request = request.clone();
                 // Goes on after the first answer: that node may have lost its leader without knowing.
                 tokio::spawn(tokio::time::timeout(ANYWHERE_LIMIT, async move {
-                    let mut client = nodes.connect_to(&address).await.ok()?.stub();
+                    let link = nodes.connect_to(&address).await.ok()?;
                     // Nothing else may use this connection, and the certificate that it was made with expires.
-                    let answer = client.request(message).await.inspect_err(|status| {
+                    let response = nodes.send(&link, &request).await.inspect_err(|status| {
                         if status.code() == tonic::Code::Unauthenticated {
                             nodes.forget(&address);
                         }
                     });
-                    let answer = answer.ok()?.into_inner();
-                    let result: Result<ControlReply, ControlError> = answer.try_into().ok()?;
+                    let result = response.ok()?.answer.ok()?;
                     answers.try_send(result.ok()?).ok()
                 }));
             }
@@ -269,8 +269,8 @@ impl ControlClient {
             let attempt = async {
                 let address = address.to_owned();
                 match self.nodes.connect_to(&address).await {
-                    Ok(link) => match link.stub().request(proto::ControlRequest::from(request)).await {
-                        Ok(answer) => self.judge(address, answer.into_inner().try_into(), false),
+                    Ok(link) => match self.nodes.send(&link, &request).await {
+                        Ok(response) => self.judge(address, response.answer, false),
                         Err(status) => self.on_status(address, status, false),
                     },
                     Err(error) => self.on_unconnected(address, error),
@@ -332,22 +332,22 @@ impl ControlClient {
                 }
             }
         }
-        let (mut client, is_repeatable) = (link.stub(), request.properties().is_repeatable);
-        let message = proto::ControlRequest::from(request.clone());
-        let answer = tokio::select! {
+        let is_repeatable = request.properties().is_repeatable;
+        let (headers, ..) = Machine::own(link.local_address).label(delegation::with_user(())).into_parts();
+        let response = tokio::select! {
             biased;
-            answer = client.request(Machine::own(link.local_address).label(delegation::with_user(message))) => answer,
+            response = send::send(&link.channel, &self.nodes.level, request, headers) => response,
             () = self.abandoned(&address, &link, is_repeatable) => {
                 let source = Box::new(tonic::Status::unavailable("the node has stopped responding"));
                 let broken = ControlClientError::Broken { address, source };
                 return if is_repeatable { Attempt::Again } else { Attempt::Decided(Err(broken)) };
             }
         };
-        match answer {
-            Ok(answer) => {
-                self.nodes.list_again(&client);
-                let is_too_old = needs_level && level::level_of(&answer).is_some_and(|level| level < Level::OLDEST);
-                match Result::<ControlReply, ControlError>::try_from(answer.into_inner()) {
+        match response {
+            Ok(response) => {
+                self.nodes.list_again(&link);
+                let is_too_old = needs_level && response.level.is_some_and(|level| level < Level::OLDEST);
+                match response.answer {
                     Ok(Err(ControlError::WrongState(why))) if is_too_old => {
                         Attempt::Decided(Err(ControlClientError::NeedsFinish(why)))
                     }

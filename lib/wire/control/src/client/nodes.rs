@@ -3,18 +3,22 @@
 
 use super::ControlClientError;
 use super::backoff::with_jitter;
+use super::send::{KnownLevel, Response, send};
+use crate::MESSAGE_BYTES_MAX;
 use crate::dial::{DialError, Security, dial_observed, endpoint};
 use crate::liveness::Liveness;
 use crate::proto::control_client::ControlClient as Stub;
-use crate::{MESSAGE_BYTES_MAX, proto};
 use ashlar_trust::known_nodes;
-use ashlar_types::control::{ControlError, ControlReply, ControlRequest};
+use ashlar_types::BoxFuture;
+use ashlar_types::control::{ControlReply, ControlRequest};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::sync::atomic::{AtomicBool, AtomicU32};
+use std::sync::atomic::AtomicU32;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::sync::Notify;
+use tonic::Status;
+use tonic::metadata::MetadataMap;
 use tonic::transport::Channel;
 
 /// Nodes learned from answers are kept up to this many.
@@ -35,11 +39,9 @@ pub(super) struct Link {
     pub(super) local_address: IpAddr,
 }
 
-impl Link {
-    pub(super) fn stub(&self) -> Stub<Channel> {
-        let stub = Stub::new(self.channel.clone());
-        stub.max_decoding_message_size(MESSAGE_BYTES_MAX).max_encoding_message_size(MESSAGE_BYTES_MAX)
-    }
+pub(super) fn stub(channel: &Channel) -> Stub<Channel> {
+    let stub = Stub::new(channel.clone());
+    stub.max_decoding_message_size(MESSAGE_BYTES_MAX).max_encoding_message_size(MESSAGE_BYTES_MAX)
 }
 
 #[derive(Debug)]
@@ -64,8 +66,7 @@ pub(super) struct Nodes {
     pub(super) distrusted: Notify,
     /// From the last answer to a heartbeat.
     pub(super) report_period_ms: AtomicU32,
-    /// Whether the cluster is known to be at a level that this version serves.
-    pub(super) is_level_checked: AtomicBool,
+    pub(super) level: KnownLevel,
 }
 
 impl Nodes {
@@ -93,8 +94,8 @@ impl Nodes {
             listed: Instant::now(),
             standby_at: None,
         };
-        let (distrusted, report_period_ms, is_level_checked) = Default::default();
-        Ok(Nodes { configured, known: Mutex::new(known), security, distrusted, report_period_ms, is_level_checked })
+        let (distrusted, report_period_ms, level) = Default::default();
+        Ok(Nodes { configured, known: Mutex::new(known), security, distrusted, report_period_ms, level })
     }
 
     pub(super) fn addresses(&self) -> Vec<String> {
@@ -203,22 +204,30 @@ impl Nodes {
         }
     }
 
+    /// Sends a request that names no user and no machine.
+    pub(super) fn send<'a>(
+        &'a self,
+        link: &'a Link,
+        request: &'a ControlRequest,
+    ) -> BoxFuture<'a, Result<Response, Status>> {
+        send(&link.channel, &self.level, request, MetadataMap::new())
+    }
+
     /// Asks for the list if that was long ago.
-    pub(super) fn list_again(self: &Arc<Self>, client: &Stub<Channel>) {
+    pub(super) fn list_again(self: &Arc<Self>, link: &Link) {
         if self.lock().listed.elapsed() >= LIST_PERIOD {
-            self.list(client);
+            self.list(link);
         }
     }
 
     /// Asks a node for the list of all, in the background. If it doesn't lead, all stays as it is.
-    pub(super) fn list(self: &Arc<Self>, client: &Stub<Channel>) {
+    pub(super) fn list(self: &Arc<Self>, link: &Link) {
         self.lock().listed = Instant::now();
-        let (nodes, mut client) = (self.clone(), client.clone());
+        let (nodes, link) = (self.clone(), link.clone());
         tokio::spawn(async move {
-            let question = client.request(proto::ControlRequest::from(ControlRequest::MdsList));
-            let Ok(Ok(answer)) = tokio::time::timeout(LIST_LIMIT, question).await else { return };
-            let answer: Result<Result<ControlReply, ControlError>, _> = answer.into_inner().try_into();
-            if let Ok(Ok(ControlReply::MdsNodes(listed))) = answer {
+            let request = ControlRequest::MdsList;
+            let Ok(Ok(response)) = tokio::time::timeout(LIST_LIMIT, nodes.send(&link, &request)).await else { return };
+            if let Ok(Ok(ControlReply::MdsNodes(listed))) = response.answer {
                 let listed: Vec<String> = listed.into_iter().map(|node| node.address).collect();
                 nodes.learn(listed.iter().cloned());
                 if let Security::Member(credentials) = &nodes.security {

@@ -2,7 +2,7 @@
 
 use super::Backoff;
 use super::level::{OLD_RELEASE, is_too_old, log_wait};
-use super::nodes::{Link, Nodes};
+use super::nodes::{Link, Nodes, stub};
 use crate::convert::{Received, Update};
 use crate::{Interest, proto};
 use ashlar_types::Revision;
@@ -79,13 +79,13 @@ async fn receive(
     Progress { from, seen, received, logged }: &mut Progress,
     sender: &mpsc::Sender<ClusterView>,
 ) {
-    let mut client = link.stub();
+    let mut client = stub(&link.channel);
     let osd = if let Interest::Osd(osd) = received.interest { Some(osd.0) } else { None };
     let mut stream = match client.watch(proto::WatchRequest { revision: from.0, takes_changes: true, osd }).await {
         Ok(stream) => stream.into_inner(),
         Err(_) => return nodes.forget(address),
     };
-    nodes.list(&client);
+    nodes.list(link);
     loop {
         let item = match stream.message().await {
             Ok(Some(proto::WatchItem { item: Some(item) })) => item,

@@ -5,11 +5,11 @@ use crate::proto;
 use ashlar_types::erasure::{Code, Coding};
 use ashlar_types::{OsdId, PgId};
 
-pub(super) fn code_to_proto(code: Code) -> Option<proto::Code> {
+pub(crate) fn code_to_proto(code: Code) -> Option<proto::Code> {
     Some(proto::Code { data: code.data().into(), parity: code.parity().into() })
 }
 
-pub(super) fn code_from_proto(field: &'static str, code: Option<proto::Code>) -> Result<Code, ProtoError> {
+pub(crate) fn code_from_proto(field: &'static str, code: Option<proto::Code>) -> Result<Code, ProtoError> {
     let proto::Code { data, parity } = required(field, code)?;
     Code::new(byte(field, data)?, byte(field, parity)?).map_err(|_| out_of_range(field, data.max(parity)))
 }

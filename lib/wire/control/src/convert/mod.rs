@@ -1,24 +1,15 @@
-//! Proto messages to plain types and back. Plain to proto never fails; proto to plain checks every field that can be wrong.
+//! The messages of proto/streams.proto to plain types and back. Plain to proto never fails; proto to plain checks every
+//! field that can be wrong.
 
-mod audit;
-mod bin;
-mod capability;
-mod daemon;
-mod erasure;
+pub(crate) mod erasure;
 mod error;
-mod history;
-mod job;
-mod layout;
-mod mode;
+pub(crate) mod heartbeat;
+pub(crate) mod layout;
 mod pending;
-mod perf;
+pub(crate) mod perf;
 mod qos;
-mod records;
-mod recovery;
-mod reply;
-mod request;
+pub(crate) mod records;
 mod scrub;
-mod snapshot;
 mod space;
 mod split;
 mod view;
@@ -28,7 +19,7 @@ pub use pending::{Announced, Encoded, Interest};
 pub(crate) use pending::{Received, Update};
 pub use view::view_from_bytes;
 
-use ashlar_types::{ClusterId, DiskName, Name, PgId, PoolId, tagged};
+use ashlar_types::{ClusterId, Name, PgId, PoolId, tagged};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -55,27 +46,19 @@ pub enum ProtoError {
     RecordKey { field: &'static str, source: ashlar_types::records::RecordKeyError },
 }
 
-fn name(field: &'static str, text: &str) -> Result<Name, ProtoError> {
+pub(crate) fn name(field: &'static str, text: &str) -> Result<Name, ProtoError> {
     Name::new(text).map_err(|source| ProtoError::Name { field, source })
 }
 
-fn optional_name(field: &'static str, text: Option<String>) -> Result<Option<Name>, ProtoError> {
+pub(crate) fn optional_name(field: &'static str, text: Option<String>) -> Result<Option<Name>, ProtoError> {
     text.map(|text| name(field, &text)).transpose()
 }
 
-fn names(field: &'static str, texts: &[String]) -> Result<Vec<Name>, ProtoError> {
-    texts.iter().map(|text| name(field, text)).collect()
-}
-
-fn disk_name(field: &'static str, text: &str) -> Result<DiskName, ProtoError> {
-    text.parse().map_err(|source| ProtoError::Name { field, source })
-}
-
-fn byte(field: &'static str, found: u32) -> Result<u8, ProtoError> {
+pub(crate) fn byte(field: &'static str, found: u32) -> Result<u8, ProtoError> {
     u8::try_from(found).map_err(|_| ProtoError::Range { field, found: found.into() })
 }
 
-fn required<T>(field: &'static str, value: Option<T>) -> Result<T, ProtoError> {
+pub(crate) fn required<T>(field: &'static str, value: Option<T>) -> Result<T, ProtoError> {
     value.ok_or(ProtoError::Missing(field))
 }
 
@@ -89,24 +72,27 @@ pub fn cluster_from_bytes(field: &'static str, bytes: &[u8]) -> Result<ClusterId
     bytes.try_into().map(|b| ClusterId(u128::from_be_bytes(b))).map_err(wrong)
 }
 
-fn pg_to_proto(pg: PgId) -> proto::PgId {
+pub(crate) fn pg_to_proto(pg: PgId) -> proto::PgId {
     proto::PgId { pool: pg.pool.0, index: pg.index }
 }
 
-fn pg_from_proto(pg: proto::PgId) -> PgId {
+pub(crate) fn pg_from_proto(pg: proto::PgId) -> PgId {
     PgId { pool: PoolId(pg.pool), index: pg.index }
 }
 
-fn pg_required(field: &'static str, pg: Option<proto::PgId>) -> Result<PgId, ProtoError> {
+pub(crate) fn pg_required(field: &'static str, pg: Option<proto::PgId>) -> Result<PgId, ProtoError> {
     required(field, pg).map(pg_from_proto)
 }
 
-/// A part of a reply in the tagged encoding. The default is empty.
-fn part_to_proto<T: Serialize + Default + PartialEq>(part: &T) -> Vec<u8> {
+/// A part of a message in the tagged encoding. The default is empty.
+pub(crate) fn part_to_proto<T: Serialize + Default + PartialEq>(part: &T) -> Vec<u8> {
     if tagged::is_default(part) { Vec::new() } else { tagged::encode(part) }
 }
 
-fn part_from_proto<T: DeserializeOwned + Default>(field: &'static str, bytes: &[u8]) -> Result<T, ProtoError> {
+pub(crate) fn part_from_proto<T: DeserializeOwned + Default>(
+    field: &'static str,
+    bytes: &[u8],
+) -> Result<T, ProtoError> {
     if bytes.is_empty() {
         return Ok(T::default());
     }
@@ -114,6 +100,6 @@ fn part_from_proto<T: DeserializeOwned + Default>(field: &'static str, bytes: &[
 }
 
 /// Converts each element.
-fn each<T, U: TryFrom<T, Error = ProtoError>>(items: Vec<T>) -> Result<Vec<U>, ProtoError> {
+pub(crate) fn each<T, U: TryFrom<T, Error = ProtoError>>(items: Vec<T>) -> Result<Vec<U>, ProtoError> {
     items.into_iter().map(U::try_from).collect()
 }

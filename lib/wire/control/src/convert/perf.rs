@@ -2,14 +2,14 @@
 //! Nothing of it can be wrong in a way that matters: what only a newer version knows is passed over.
 
 use crate::proto;
-use ashlar_types::perf::{OsdPerf, PerfReport, Stage};
-use ashlar_types::{BootId, Histogram, OsdId};
+use ashlar_types::Histogram;
+use ashlar_types::perf::{PerfReport, Stage};
 
-pub(super) fn stages_to_proto(stages: PerfReport) -> Vec<proto::StageHistogram> {
+pub(crate) fn stages_to_proto(stages: PerfReport) -> Vec<proto::StageHistogram> {
     stages.into_iter().map(|(stage, histogram)| to_proto(stage, &histogram)).collect()
 }
 
-pub(super) fn stages_from_proto(stages: Vec<proto::StageHistogram>) -> PerfReport {
+pub(crate) fn stages_from_proto(stages: Vec<proto::StageHistogram>) -> PerfReport {
     stages.into_iter().filter_map(from_proto).collect()
 }
 
@@ -31,16 +31,4 @@ fn from_proto(of: proto::StageHistogram) -> Option<(Stage, Histogram)> {
         Some(*bucket)
     });
     Some((stage, Histogram::from_buckets(of.sum, of.max, buckets.zip(of.counts))))
-}
-
-impl From<OsdPerf> for proto::OsdPerf {
-    fn from(of: OsdPerf) -> Self {
-        proto::OsdPerf { osd: of.osd.0, boot: of.boot.0, stages: stages_to_proto(of.stages) }
-    }
-}
-
-impl From<proto::OsdPerf> for OsdPerf {
-    fn from(of: proto::OsdPerf) -> Self {
-        OsdPerf { osd: OsdId(of.osd), boot: BootId(of.boot), stages: stages_from_proto(of.stages) }
-    }
 }

@@ -1,34 +1,9 @@
-//! `ashlar_types::scrub`.
+//! `ashlar_types::scrub`, as part of a view.
 
-use super::{ProtoError, byte, name, pg_from_proto, pg_required, pg_to_proto, required};
+use super::{ProtoError, byte, pg_required, pg_to_proto};
 use crate::proto;
-use crate::proto::scrub_target::Target;
-use ashlar_types::scrub::{PgScrub, ScrubReport, ScrubTarget, ScrubWish};
-use ashlar_types::{OsdId, PgId};
-
-impl From<ScrubTarget> for proto::ScrubTarget {
-    fn from(target: ScrubTarget) -> Self {
-        let target = match target {
-            ScrubTarget::All => Target::All(proto::Nothing {}),
-            ScrubTarget::Pool(pool) => Target::Pool(pool.into()),
-            ScrubTarget::Osd(osd) => Target::Osd(osd.0),
-            ScrubTarget::Pgs(pgs) => Target::Pgs(proto::PgList { pgs: pgs.into_iter().map(pg_to_proto).collect() }),
-        };
-        proto::ScrubTarget { target: Some(target) }
-    }
-}
-
-impl TryFrom<proto::ScrubTarget> for ScrubTarget {
-    type Error = ProtoError;
-    fn try_from(target: proto::ScrubTarget) -> Result<Self, ProtoError> {
-        Ok(match required("ScrubTarget.target", target.target)? {
-            Target::All(_) => ScrubTarget::All,
-            Target::Pool(pool) => ScrubTarget::Pool(name("ScrubTarget.pool", &pool)?),
-            Target::Osd(osd) => ScrubTarget::Osd(OsdId(osd)),
-            Target::Pgs(list) => ScrubTarget::Pgs(list.pgs.into_iter().map(pg_from_proto).collect()),
-        })
-    }
-}
+use ashlar_types::PgId;
+use ashlar_types::scrub::{PgScrub, ScrubReport, ScrubWish};
 
 impl From<ScrubReport> for proto::ScrubReport {
     fn from(r: ScrubReport) -> Self {

@@ -1,9 +1,9 @@
-//! `ashlar_types::split`, and the volumes of layers.
+//! `ashlar_types::split`.
 
 use super::{ProtoError, pg_required, pg_to_proto};
 use crate::proto;
 use ashlar_types::split::PgTarget;
-use ashlar_types::{Epoch, LayerId, PgId, PoolId, VolumeId};
+use ashlar_types::{Epoch, PgId, PoolId};
 
 pub(super) fn split_to_proto((child, epoch): (PgId, Epoch)) -> proto::Split {
     proto::Split { child: Some(pg_to_proto(child)), epoch: epoch.0 }
@@ -19,13 +19,4 @@ pub(super) fn target_to_proto((pool, PgTarget { count, is_fixed }): (PoolId, PgT
 
 pub(super) fn target_from_proto(proto::PgTarget { pool, count, is_fixed }: proto::PgTarget) -> (PoolId, PgTarget) {
     (PoolId(pool), PgTarget { count, is_fixed })
-}
-
-pub(super) fn volumes_to_proto(layers: Vec<(LayerId, Option<VolumeId>)>) -> proto::LayerVolumes {
-    let layers = layers.into_iter().map(|(l, v)| proto::layer_volumes::Layer { layer: l.0, volume: v.map(|v| v.0) });
-    proto::LayerVolumes { layers: layers.collect() }
-}
-
-pub(super) fn volumes_from_proto(reply: proto::LayerVolumes) -> Vec<(LayerId, Option<VolumeId>)> {
-    reply.layers.into_iter().map(|l| (LayerId(l.layer), l.volume.map(VolumeId))).collect()
 }

@@ -1,7 +1,7 @@
 use super::*;
 use crate::MdsConfig;
 use ashlar_types::{BootId, ClusterId, Level, Name};
-use ashlar_wire_control::{ControlClient, ControlClientError, Security, dial, proto};
+use ashlar_wire_control::{ControlClient, ControlClientError, Security, dial, encode_request, proto};
 use serde_json::json;
 use std::net::{IpAddr, Ipv4Addr, TcpListener};
 use tokio::time::{sleep, timeout};
@@ -46,7 +46,7 @@ fn a_certificate_speaks_only_for_its_own_daemons() {
 async fn ask_as(machine: &Machine, address: &str, request: ControlRequest) -> Result<ControlReply, ControlError> {
     loop {
         if let Ok(channel) = dial(address, &Security::Plaintext).await {
-            let message = machine.label(tonic::Request::new(proto::ControlRequest::from(request.clone())));
+            let message = machine.label(tonic::Request::new(encode_request(&request, Level::NEWEST)));
             let answer = proto::control_client::ControlClient::new(channel).request(message).await.expect("an answer");
             let answer: Result<ControlReply, ControlError> = answer.into_inner().try_into().expect("a valid answer");
             if !matches!(answer, Err(ControlError::NotLeader { .. } | ControlError::Undecided)) {

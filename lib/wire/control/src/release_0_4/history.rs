@@ -1,23 +1,12 @@
 //! `ashlar_types::history`.
 
-use super::{ProtoError, part_from_proto, pg_from_proto, pg_required, pg_to_proto, required};
+use super::{ProtoError, part_from_proto, pg_required, pg_to_proto, required};
+use crate::convert::heartbeat::{copy_from_proto, copy_to_proto};
 use crate::proto;
 use crate::proto::rollback::Kind;
 use ashlar_types::control::ControlRequest;
-use ashlar_types::history::{DiskEvidence, DiskMark, OsdProcess, Position, Rollback};
-use ashlar_types::{BootId, Epoch, LayerId, MdsId, OsdId, PgId, Revision, SessionId};
-
-impl From<DiskMark> for proto::DiskMark {
-    fn from(DiskMark { seen, batch }: DiskMark) -> Self {
-        proto::DiskMark { revision: seen.revision.0, era: seen.era, batch }
-    }
-}
-
-impl From<proto::DiskMark> for DiskMark {
-    fn from(proto::DiskMark { revision, era, batch }: proto::DiskMark) -> Self {
-        DiskMark::new(Position { revision: Revision(revision), era }, batch)
-    }
-}
+use ashlar_types::history::{DiskEvidence, OsdProcess, Rollback};
+use ashlar_types::{BootId, Epoch, LayerId, MdsId, OsdId, PgId, SessionId};
 
 pub(super) fn start_to_proto(process: OsdProcess, disk: DiskEvidence) -> proto::OsdRegister {
     let promise =
@@ -33,10 +22,10 @@ pub(super) fn start_to_proto(process: OsdProcess, disk: DiskEvidence) -> proto::
     proto::OsdRegister { osd: osd.0, boot: boot.0, address, host, capacity, disk: Some(disk), hardware: None }
 }
 
-pub(super) fn registration_from_proto(request: proto::OsdRegister) -> Result<ControlRequest, ProtoError> {
+pub(super) fn start_from_proto(request: proto::OsdRegister) -> Result<ControlRequest, ProtoError> {
     let proto::OsdRegister { osd, boot, address, host, capacity, disk, hardware } = request;
     let (osd, boot) = (OsdId(osd), BootId(boot));
-    let Some(disk) = disk else { return Ok(ControlRequest::OsdRegister { osd, boot, address, host, capacity }) };
+    let disk = required("OsdRegister.disk", disk)?;
     let promise = |p: proto::disk_evidence::Promise| Ok((pg_required("DiskEvidence.promises", p.pg)?, Epoch(p.epoch)));
     let disk = DiskEvidence {
         mark: required("DiskEvidence.mark", disk.mark)?.into(),
@@ -46,17 +35,8 @@ pub(super) fn registration_from_proto(request: proto::OsdRegister) -> Result<Con
         promises: disk.promises.into_iter().map(promise).collect::<Result<_, ProtoError>>()?,
     };
     let process = Box::new(OsdProcess { osd, boot, address, host, capacity });
-    let disk = Box::new(disk);
-    let Some(hardware) = hardware else { return Ok(ControlRequest::OsdStart { process, disk }) };
-    Ok(ControlRequest::OsdStartOn { process, disk, hardware: part_from_proto("OsdRegister.hardware", &hardware)? })
-}
-
-pub(super) fn copy_to_proto((pg, osd): (PgId, OsdId)) -> proto::OlderCopy {
-    proto::OlderCopy { osd: osd.0, pg: Some(pg_to_proto(pg)) }
-}
-
-pub(super) fn copy_from_proto(copy: proto::OlderCopy) -> (PgId, OsdId) {
-    (pg_from_proto(copy.pg.unwrap_or_default()), OsdId(copy.osd))
+    let hardware = hardware.map(|bytes| part_from_proto("OsdRegister.hardware", &bytes)).transpose()?;
+    Ok(ControlRequest::OsdStart { process, disk: Box::new(disk), hardware })
 }
 
 impl From<Rollback> for proto::Rollback {

@@ -9,123 +9,130 @@ use super::{
     pg_from_proto, pg_to_proto, required,
 };
 use crate::proto;
+use crate::proto::control_answer::Answer;
 use crate::proto::control_reply::Reply as Kind;
+use crate::proto::control_request::Request;
 use ashlar_types::control::{
     AttachGrant, AttachmentInfo, BaseLayer, ControlError, ControlReply, OriginInfo, ServiceStatus, VolumeInfo,
     VolumeState,
 };
 use ashlar_types::tagged;
 use ashlar_types::{
-    AttachmentId, Generation, LayerId, MdsId, OsdId, PoolId, Revision, SessionId, StackRevision, VolumeId,
+    AttachmentId, Generation, LayerId, Level, MdsId, OsdId, PoolId, Revision, SectorSize, SessionId, StackRevision,
+    VolumeId,
 };
 use prost::Message as _;
 
-impl From<Result<ControlReply, ControlError>> for proto::ControlAnswer {
-    fn from(result: Result<ControlReply, ControlError>) -> Self {
-        use proto::control_answer::Answer;
-        let answer = match result {
-            Ok(reply) => Answer::Reply(reply.into()),
-            Err(error) => Answer::Error(error.into()),
+/// The form in which the sender of a request reads the answer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum AnswerForm {
+    Tagged,
+    /// Only the answer to `OpenAttachment` can tell a sector size in this form.
+    Protobuf {
+        tells_sector_size: bool,
+    },
+}
+
+impl AnswerForm {
+    /// The form of the request. Release 0.4.0 sends some tagged requests too, but reads only protobuf answers.
+    pub fn of(message: &proto::ControlRequest) -> AnswerForm {
+        match message.request {
+            Some(Request::Tagged(_)) if Level(message.level) >= Level::EIGHT => AnswerForm::Tagged,
+            Some(Request::OpenAttachment(_)) => AnswerForm::Protobuf { tells_sector_size: true },
+            _ => AnswerForm::Protobuf { tells_sector_size: false },
+        }
+    }
+
+    pub fn encode(self, result: Result<ControlReply, ControlError>) -> proto::ControlAnswer {
+        let answer = match (self, result) {
+            (AnswerForm::Tagged, result) => return result.into(),
+            (AnswerForm::Protobuf { tells_sector_size }, Ok(reply)) => {
+                Answer::Reply(encode_reply(reply, tells_sector_size))
+            }
+            (AnswerForm::Protobuf { .. }, Err(error)) => Answer::Error(error.into()),
         };
         proto::ControlAnswer { answer: Some(answer) }
     }
 }
 
-impl TryFrom<proto::ControlAnswer> for Result<ControlReply, ControlError> {
-    type Error = ProtoError;
-    fn try_from(answer: proto::ControlAnswer) -> Result<Self, ProtoError> {
-        use proto::control_answer::Answer;
-        match required("ControlAnswer.answer", answer.answer)? {
-            Answer::Reply(reply) => Ok(Ok(reply.try_into()?)),
-            Answer::Error(error) => Ok(Err(error.try_into()?)),
+fn encode_reply(reply: ControlReply, tells_sector_size: bool) -> proto::ControlReply {
+    use ControlReply as R;
+    let kind = match reply {
+        R::Done { revision } => Kind::Done(proto::Done { revision: revision.0 }),
+        R::Pool(pool) => Kind::Pool(pool.into()),
+        R::Pools(pools) => Kind::Pools(proto::Pools { pools: pools.into_iter().map(Into::into).collect() }),
+        R::Volume(volume) => Kind::Volume(volume.into()),
+        R::Volumes(volumes) => Kind::Volumes(proto::Volumes { volumes: volumes.into_iter().map(Into::into).collect() }),
+        R::Snapshot(snapshot) => Kind::Snapshot(snapshot.into()),
+        R::Snapshots(snapshots) => {
+            Kind::Snapshots(proto::Snapshots { snapshots: snapshots.into_iter().map(Into::into).collect() })
         }
-    }
-}
-
-impl From<ControlReply> for proto::ControlReply {
-    fn from(reply: ControlReply) -> Self {
-        use ControlReply as R;
-        let kind = match reply {
-            R::Done { revision } => Kind::Done(proto::Done { revision: revision.0 }),
-            R::Pool(pool) => Kind::Pool(pool.into()),
-            R::Pools(pools) => Kind::Pools(proto::Pools { pools: pools.into_iter().map(Into::into).collect() }),
-            R::Volume(volume) => Kind::Volume(volume.into()),
-            R::Volumes(volumes) => {
-                Kind::Volumes(proto::Volumes { volumes: volumes.into_iter().map(Into::into).collect() })
-            }
-            R::Snapshot(snapshot) => Kind::Snapshot(snapshot.into()),
-            R::Snapshots(snapshots) => {
-                Kind::Snapshots(proto::Snapshots { snapshots: snapshots.into_iter().map(Into::into).collect() })
-            }
-            R::SnapshotGroup(group) => Kind::SnapshotGroup(group.into()),
-            R::Job(job) => Kind::Job((*job).into()),
-            R::Jobs(jobs) => Kind::Jobs(proto::Jobs { jobs: jobs.into_iter().map(Into::into).collect() }),
-            R::JobTaken(taken) => Kind::JobTaken(taken_to_proto(taken)),
-            R::LayerCopy(copy) => Kind::LayerCopy((*copy).into()),
-            R::JobWork(work) => Kind::JobWork((*work).into()),
-            R::SnapshotGroups(groups) => {
-                Kind::SnapshotGroups(proto::SnapshotGroups { groups: groups.into_iter().map(Into::into).collect() })
-            }
-            R::Wipes(wipes) => Kind::Wipes(proto::Wipes { wipes: wipes.into_iter().map(Into::into).collect() }),
-            R::Bin(volumes) => Kind::Bin(proto::Bin { volumes: volumes.into_iter().map(Into::into).collect() }),
-            R::Attachment(attachment) => Kind::Attachment(attachment.into()),
-            R::Attachments(attachments) => {
-                Kind::Attachments(proto::Attachments { attachments: attachments.into_iter().map(Into::into).collect() })
-            }
-            R::Opened(grant) if grant.base.is_some() => Kind::OpenedClone(grant.into()),
-            R::Opened4Kn(grant) => Kind::OpenedLargeSectors(grant.into()),
-            R::Opened(grant) => Kind::Opened(grant.into()),
-            R::Encrypted(reply) => Kind::Encrypted(Box::new((*reply).into())),
-            R::LayerKeys(keys) => Kind::LayerKeys(part_to_proto(&keys)),
-            R::LocalPools(pools) => Kind::LocalPools(part_to_proto(&pools)),
-            R::Locks(page) => Kind::Locks(part_to_proto(&page)),
-            R::Source(source) => Kind::Source(ashlar_types::tagged::encode(&source)),
-            R::Importing(volumes) => Kind::Importing(part_to_proto(&volumes)),
-            R::Encryption(reply) => Kind::Encryption(tagged::encode(&reply)),
-            R::OsdCreated { osd, cluster } => {
-                Kind::OsdCreated(proto::OsdCreated { osd: osd.0, cluster: cluster_to_bytes(cluster) })
-            }
-            R::View(view) => Kind::View((*view).into()),
-            R::Status(status) => Kind::Status(status.into()),
-            R::Scrub { number, pgs } => {
-                Kind::Scrub(proto::Scrubs { number, pgs: pgs.into_iter().map(pg_to_proto).collect() })
-            }
-            R::Space(report) => Kind::Space(report.into()),
-            R::Perf(osds) => Kind::Perf(proto::PerfReports { osds: osds.into_iter().map(Into::into).collect() }),
-            R::RecordsChanged { revision, reply } => {
-                let reply = reply.map(|reply| Box::new((*reply).into()));
-                Kind::RecordsChanged(Box::new(proto::RecordsChanged { revision: revision.0, reply }))
-            }
-            R::Levels(report) => Kind::Levels(report.into()),
-            R::Audit(page) => Kind::Audit(page.into()),
-            R::MdsBackup(bytes) => Kind::MdsBackup(bytes),
-            R::Settings(settings) => Kind::Settings(super::part_to_proto(&settings)),
-            R::Monitor(status) => Kind::Monitor(super::part_to_proto(&status)),
-            R::Summary(summary) => Kind::Summary(super::part_to_proto(&summary)),
-            R::Page { items, next } => {
-                let items = proto::ControlReply::from(*items).encode_to_vec();
-                Kind::Page([&next.map_or(0, |id| id.0).to_le_bytes()[..], &items].concat())
-            }
-            R::Load(loads) => Kind::Load(super::part_to_proto(&loads)),
-            R::ScrubCursor(pg, cursor) => Kind::ScrubCursor(super::part_to_proto(&(pg, cursor))),
-            R::Activity(status) => Kind::Activity(super::part_to_proto(&status)),
-            R::IdleProbe(probe) => Kind::IdleProbe(super::part_to_proto(&probe)),
-            R::Mirrors(list) => Kind::Mirrors(super::part_to_proto(&list)),
-            R::Scheduled(list) => Kind::Scheduled(super::part_to_proto(&list)),
-            R::Events(page) => Kind::Events(super::part_to_proto(&page)),
-            R::Clients(report) => Kind::Clients(report),
-            R::Gateways(all) => Kind::Gateways(proto::Gateways { gateways: all.into_iter().map(Into::into).collect() }),
-            R::Records(delta) => Kind::Records(delta.into()),
-            R::CapabilityKeys(keys) => Kind::CapabilityKeys(keys.into()),
-            R::Recovery(status) => Kind::Recovery(status.into()),
-            R::LayerVolumes(layers) => Kind::LayerVolumes(super::split::volumes_to_proto(layers)),
-            R::MovePlan(plan) => Kind::MovePlan((*plan).into()),
-            R::MdsNodes(nodes) => {
-                Kind::MdsNodes(proto::MdsNodes { nodes: nodes.into_iter().map(Into::into).collect() })
-            }
-        };
-        proto::ControlReply { reply: Some(kind) }
-    }
+        R::SnapshotGroup(group) => Kind::SnapshotGroup(group.into()),
+        R::Job(job) => Kind::Job((*job).into()),
+        R::Jobs(jobs) => Kind::Jobs(proto::Jobs { jobs: jobs.into_iter().map(Into::into).collect() }),
+        R::JobTaken(taken) => Kind::JobTaken(taken_to_proto(taken)),
+        R::LayerCopy(copy) => Kind::LayerCopy((*copy).into()),
+        R::JobWork(work) => Kind::JobWork((*work).into()),
+        R::SnapshotGroups(groups) => {
+            Kind::SnapshotGroups(proto::SnapshotGroups { groups: groups.into_iter().map(Into::into).collect() })
+        }
+        R::Wipes(wipes) => Kind::Wipes(proto::Wipes { wipes: wipes.into_iter().map(Into::into).collect() }),
+        R::Bin(volumes) => Kind::Bin(proto::Bin { volumes: volumes.into_iter().map(Into::into).collect() }),
+        R::Attachment(attachment) => Kind::Attachment(attachment.into()),
+        R::Attachments(attachments) => {
+            Kind::Attachments(proto::Attachments { attachments: attachments.into_iter().map(Into::into).collect() })
+        }
+        R::Opened(grant) if tells_sector_size && grant.sector_size == SectorSize::Bytes4096 => {
+            Kind::OpenedLargeSectors(grant.into())
+        }
+        R::Opened(grant) => Kind::Opened(grant.into()),
+        R::Encrypted(reply) => Kind::Encrypted(Box::new(encode_reply(*reply, tells_sector_size))),
+        R::LayerKeys(keys) => Kind::LayerKeys(part_to_proto(&keys)),
+        R::LocalPools(pools) => Kind::LocalPools(part_to_proto(&pools)),
+        R::Locks(page) => Kind::Locks(part_to_proto(&page)),
+        R::Source(source) => Kind::Source(tagged::encode(&source)),
+        R::Importing(volumes) => Kind::Importing(part_to_proto(&volumes)),
+        R::Encryption(reply) => Kind::Encryption(tagged::encode(&reply)),
+        R::OsdCreated { osd, cluster } => {
+            Kind::OsdCreated(proto::OsdCreated { osd: osd.0, cluster: cluster_to_bytes(cluster) })
+        }
+        R::View(view) => Kind::View((*view).into()),
+        R::Status(status) => Kind::Status(status.into()),
+        R::Scrub { number, pgs } => {
+            Kind::Scrub(proto::Scrubs { number, pgs: pgs.into_iter().map(pg_to_proto).collect() })
+        }
+        R::Space(report) => Kind::Space(report.into()),
+        R::Perf(osds) => Kind::Perf(proto::PerfReports { osds: osds.into_iter().map(Into::into).collect() }),
+        R::RecordsChanged { revision, reply } => {
+            let reply = reply.map(|reply| Box::new(encode_reply(*reply, false)));
+            Kind::RecordsChanged(Box::new(proto::RecordsChanged { revision: revision.0, reply }))
+        }
+        R::Levels(report) => Kind::Levels(report.into()),
+        R::Audit(page) => Kind::Audit(page.into()),
+        R::MdsBackup(bytes) => Kind::MdsBackup(bytes),
+        R::Settings(settings) => Kind::Settings(part_to_proto(&settings)),
+        R::Monitor(status) => Kind::Monitor(part_to_proto(&status)),
+        R::Summary(summary) => Kind::Summary(part_to_proto(&summary)),
+        R::Page { items, next } => {
+            let items = encode_reply(*items, false).encode_to_vec();
+            Kind::Page([&next.map_or(0, |id| id.0).to_le_bytes()[..], &items].concat())
+        }
+        R::Load(loads) => Kind::Load(part_to_proto(&loads)),
+        R::ScrubCursor(pg, cursor) => Kind::ScrubCursor(part_to_proto(&(pg, cursor))),
+        R::Activity(status) => Kind::Activity(part_to_proto(&status)),
+        R::IdleProbe(probe) => Kind::IdleProbe(part_to_proto(&probe)),
+        R::Mirrors(list) => Kind::Mirrors(part_to_proto(&list)),
+        R::Scheduled(list) => Kind::Scheduled(part_to_proto(&list)),
+        R::Events(page) => Kind::Events(part_to_proto(&page)),
+        R::Clients(report) => Kind::Clients(report),
+        R::Gateways(all) => Kind::Gateways(proto::Gateways { gateways: all.into_iter().map(Into::into).collect() }),
+        R::Records(delta) => Kind::Records(delta.into()),
+        R::CapabilityKeys(keys) => Kind::CapabilityKeys(keys.into()),
+        R::Recovery(status) => Kind::Recovery(status.into()),
+        R::MovePlan(plan) => Kind::MovePlan((*plan).into()),
+        R::MdsNodes(nodes) => Kind::MdsNodes(proto::MdsNodes { nodes: nodes.into_iter().map(Into::into).collect() }),
+    };
+    proto::ControlReply { reply: Some(kind) }
 }
 
 impl TryFrom<proto::ControlReply> for ControlReply {
@@ -151,7 +158,9 @@ impl TryFrom<proto::ControlReply> for ControlReply {
             Kind::Bin(bin) => R::Bin(each(bin.volumes)?),
             Kind::Attachment(attachment) => R::Attachment(attachment.try_into()?),
             Kind::Attachments(attachments) => R::Attachments(each(attachments.attachments)?),
-            Kind::OpenedLargeSectors(grant) => R::Opened4Kn(grant.try_into()?),
+            Kind::OpenedLargeSectors(grant) => {
+                R::Opened(AttachGrant { sector_size: SectorSize::Bytes4096, ..AttachGrant::try_from(grant)? })
+            }
             Kind::Opened(grant) => R::Opened(grant.try_into()?),
             Kind::Encrypted(reply) => R::Encrypted(Box::new((*reply).try_into()?)),
             Kind::LayerKeys(bytes) => R::LayerKeys(part_from_proto("ControlReply.layer_keys", &bytes)?),
@@ -186,26 +195,25 @@ impl TryFrom<proto::ControlReply> for ControlReply {
             Kind::Levels(report) => R::Levels(report.into()),
             Kind::Audit(page) => R::Audit(page.try_into()?),
             Kind::MdsBackup(bytes) => R::MdsBackup(bytes),
-            Kind::Settings(bytes) => R::Settings(super::part_from_proto("ControlReply.settings", &bytes)?),
-            Kind::Monitor(bytes) => R::Monitor(super::part_from_proto("ControlReply.monitor", &bytes)?),
-            Kind::Summary(bytes) => R::Summary(super::part_from_proto("ControlReply.summary", &bytes)?),
+            Kind::Settings(bytes) => R::Settings(part_from_proto("ControlReply.settings", &bytes)?),
+            Kind::Monitor(bytes) => R::Monitor(part_from_proto("ControlReply.monitor", &bytes)?),
+            Kind::Summary(bytes) => R::Summary(part_from_proto("ControlReply.summary", &bytes)?),
             Kind::Page(bytes) => page_from_bytes(&bytes)?,
-            Kind::Load(bytes) => R::Load(super::part_from_proto("ControlReply.load", &bytes)?),
+            Kind::Load(bytes) => R::Load(part_from_proto("ControlReply.load", &bytes)?),
             Kind::ScrubCursor(bytes) => {
-                let (pg, cursor) = super::part_from_proto("ControlReply.scrub_cursor", &bytes)?;
+                let (pg, cursor) = part_from_proto("ControlReply.scrub_cursor", &bytes)?;
                 R::ScrubCursor(pg, cursor)
             }
-            Kind::Activity(bytes) => R::Activity(super::part_from_proto("ControlReply.activity", &bytes)?),
-            Kind::IdleProbe(bytes) => R::IdleProbe(super::part_from_proto("ControlReply.idle_probe", &bytes)?),
-            Kind::Mirrors(bytes) => R::Mirrors(super::part_from_proto("ControlReply.mirrors", &bytes)?),
-            Kind::Scheduled(bytes) => R::Scheduled(super::part_from_proto("ControlReply.scheduled", &bytes)?),
-            Kind::Events(bytes) => R::Events(super::part_from_proto("ControlReply.events", &bytes)?),
+            Kind::Activity(bytes) => R::Activity(part_from_proto("ControlReply.activity", &bytes)?),
+            Kind::IdleProbe(bytes) => R::IdleProbe(part_from_proto("ControlReply.idle_probe", &bytes)?),
+            Kind::Mirrors(bytes) => R::Mirrors(part_from_proto("ControlReply.mirrors", &bytes)?),
+            Kind::Scheduled(bytes) => R::Scheduled(part_from_proto("ControlReply.scheduled", &bytes)?),
+            Kind::Events(bytes) => R::Events(part_from_proto("ControlReply.events", &bytes)?),
             Kind::Clients(report) => R::Clients(report),
             Kind::Gateways(all) => R::Gateways(all.gateways.into_iter().map(Into::into).collect()),
             Kind::Records(delta) => R::Records(delta.try_into()?),
             Kind::CapabilityKeys(keys) => R::CapabilityKeys(keys.try_into()?),
             Kind::Recovery(status) => R::Recovery(status.try_into()?),
-            Kind::LayerVolumes(reply) => R::LayerVolumes(super::split::volumes_from_proto(reply)),
             Kind::MovePlan(plan) => R::MovePlan(Box::new(plan.try_into()?)),
             Kind::MdsNodes(nodes) => R::MdsNodes(nodes.nodes.into_iter().map(Into::into).collect()),
         })
@@ -278,8 +286,8 @@ impl From<VolumeInfo> for proto::VolumeInfo {
             disk_mode: proto::DiskMode::from(v.disk_mode).into(),
             wipe_freed: v.wipe_freed,
             qos: unless_default(*v.qos),
-            owner: super::part_to_proto(&v.owner),
-            properties: super::part_to_proto(&*v.properties),
+            owner: part_to_proto(&v.owner),
+            properties: part_to_proto(&*v.properties),
         }
     }
 }
@@ -313,8 +321,8 @@ impl TryFrom<proto::VolumeInfo> for VolumeInfo {
             disk_mode: disk_mode("VolumeInfo.disk_mode", v.disk_mode)?,
             wipe_freed: v.wipe_freed,
             qos: Box::new(or_default(v.qos)),
-            owner: super::part_from_proto("VolumeInfo.owner", &v.owner)?,
-            properties: super::part_from_proto("VolumeInfo.properties", &v.properties)?,
+            owner: part_from_proto("VolumeInfo.owner", &v.owner)?,
+            properties: part_from_proto("VolumeInfo.properties", &v.properties)?,
         })
     }
 }
@@ -395,15 +403,11 @@ impl TryFrom<proto::AttachmentInfo> for AttachmentInfo {
 
 impl From<AttachGrant> for proto::AttachGrant {
     fn from(g: AttachGrant) -> Self {
-        let (name, name_in_slice) = match ashlar_types::locality::Slice::of_key(g.placement_key) {
-            Some(_) => (String::new(), g.name.to_string()),
-            None => (g.name.to_string(), String::new()),
-        };
         proto::AttachGrant {
             volume: g.volume.0,
             first_id: (g.first_id != g.volume).then_some(g.first_id.0),
-            name,
-            name_in_slice,
+            name: g.name.to_string(),
+            name_in_slice: String::new(),
             attachment: g.attachment.0,
             generation: g.generation.0,
             session: g.session.0,
@@ -436,6 +440,7 @@ impl TryFrom<proto::AttachGrant> for AttachGrant {
             stack_revision: StackRevision(g.stack_revision),
             layers: g.layers.into_iter().map(LayerId).collect(),
             size: g.size,
+            sector_size: SectorSize::Bytes512,
             read_only: g.read_only,
             shared: g.shared,
             base: g.base.map(Into::into),

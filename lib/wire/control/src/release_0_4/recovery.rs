@@ -71,23 +71,3 @@ impl TryFrom<proto::MoveJob> for MoveJob {
         Ok(MoveJob { id: JobId(id), goal, paused, done, left, seconds_left })
     }
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn every_fault_and_goal_comes_back_the_same() {
-        let (osd, with) = (OsdId(1), OsdId(2));
-        let goals = [
-            MoveGoal::Drain(osd),
-            MoveGoal::Replace { osd, with },
-            MoveGoal::Reweight(osd),
-            MoveGoal::Replicas(PoolId(3)),
-        ];
-        let job = |goal| MoveJob { id: JobId(4), goal, paused: true, done: 5, left: 6, seconds_left: Some(7) };
-        let faults = vec![(osd, Fault::Slow), (osd, Fault::CutFromGateway), (osd, Fault::CutFrom(with))];
-        let status = RecoveryStatus { faults, jobs: goals.map(job).into() };
-        assert_eq!(proto::RecoveryStatus::from(status.clone()).try_into(), Ok(status));
-    }
-}
