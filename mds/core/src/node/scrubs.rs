@@ -26,7 +26,7 @@ impl MetadataNode {
         }
         self.scrubs.last_look = now;
         self.scrubs.cancelled.retain(|_, at| now.abs_diff(*at) < POSTPONED_SECONDS);
-        let pgs = self.state.scrubs_due(now, now, |pg| self.scrubs.cancelled.contains_key(&pg));
+        let pgs = self.state.scrubs_due(now, |pg| self.scrubs.cancelled.contains_key(&pg));
         if !pgs.is_empty() || self.state.pools_without_scrub_schedule(now).next().is_some() {
             self.propose_own(Command::ScrubsSchedule { now, pgs });
         }

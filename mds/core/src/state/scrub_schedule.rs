@@ -51,8 +51,8 @@ impl ClusterState {
     }
 
     /// Chooses the scrubs that are due and can begin at once, those due longest first. A request that waited in a queue
-    /// could begin after its window. `since` stands in for the start of a pool's schedule if none is stored.
-    pub(crate) fn scrubs_due(&self, now: u64, since: u64, is_postponed: impl Fn(PgId) -> bool) -> Vec<(PgId, bool)> {
+    /// could begin after its window. A pool's schedule starts `now` if no start is stored.
+    pub(crate) fn scrubs_due(&self, now: u64, is_postponed: impl Fn(PgId) -> bool) -> Vec<(PgId, bool)> {
         let (mut load, mut due) = (Load::default(), Vec::new());
         let can_scrub = |config: &&PgConfig| config.primary.is_some() && config.joining().all(|osd| !self.is_up(osd));
         for config in self.pgs.values().map(|pg| &pg.value).filter(can_scrub) {
@@ -60,7 +60,7 @@ impl ClusterState {
             if scrub.wish.is_some() {
                 load.add(config);
             } else if !is_postponed(pg) {
-                let since = self.scrubs_since.get(&pg.pool).copied().unwrap_or(since);
+                let since = self.scrubs_since.get(&pg.pool).copied().unwrap_or(now);
                 let due_at = |deep: bool| {
                     let is_open = self.settings().window_of_scrub(deep).contains(now);
                     Some(due_at(pg, deep, scrub.ended_at(deep), since, now)).filter(|at| is_open && *at <= now)
