@@ -1,4 +1,4 @@
-//! The running time by which snapshots' locks end (C2 in state/locks.rs). Each leader goes on from the time that the state
+//! The running time by which snapshots' locks end (C2 in state/volumes/layers/locks.rs). Each leader goes on from the time that the state
 //! has, so time without a leader, and what a former leader has not recorded, only lengthen a lock.
 
 use super::MetadataNode;

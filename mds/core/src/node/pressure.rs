@@ -1,4 +1,4 @@
-//! Purges what is expendable (state/expendable.rs), oldest first, before an OSD is nearly full or a limit is reached. The
+//! Purges what is expendable (state/volumes/deletion/expendable.rs), oldest first, before an OSD is nearly full or a limit is reached. The
 //! checks for room count that space as free. A write that outruns the purge is retried (osd/core/src/space_wait.rs).
 
 use super::MetadataNode;

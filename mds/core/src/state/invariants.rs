@@ -1,9 +1,9 @@
 //! What must hold after every command. Called by the simulator and the tests after each, by the node after each snapshot.
 
 use super::ClusterState;
-use super::backing::Backing;
-use super::clone::LEVELS_MAX;
-use super::volume::{Description, Volume};
+use super::volumes::backing::Backing;
+use super::volumes::layers::clone::LEVELS_MAX;
+use super::volumes::volume::{Description, Volume};
 use ashlar_types::control::SnapshotState;
 use ashlar_types::view::PgConfig;
 use ashlar_types::{BootId, Epoch, Generation, LayerId, Name, STACK_LAYERS_MAX};

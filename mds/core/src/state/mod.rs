@@ -3,112 +3,54 @@
 //! S2: a volume's floor is passed by all its PGs (span.rs), or the volume has a pending barrier that carries it.
 //! S3: a handler checks everything before it changes anything, so a refusal leaves no trace.
 //! Every node applies the same commands in the same order and must reach the same state: no clock, no randomness, no
-//! unordered maps. PG rules: pg.rs, complete.rs. Placement: planner.rs, plan.rs, layout.rs, scope.rs, split.rs. Volumes and fencing: volume.rs, backing.rs, attachment.rs, barrier.rs.
-//! Layers, snapshots and clones: layer.rs, snapshot.rs, group.rs, merge.rs, clone.rs. Scrubs: scrub.rs, scrub_schedule.rs. Space: reserve.rs, usage.rs. Jobs: job.rs, shrink.rs, migrate.rs, arrival.rs, cutover.rs, copy_size.rs.
-//! What may run together: admit.rs. The bin: bin.rs, undo.rs, expendable.rs. Wipes: wipe.rs, wipe_freed.rs. Disk modes: mode.rs. Records of the volume API: records.rs.
-//! Export policies and QoS: terms.rs. The audit trail: audit.rs. Rolling upgrades: level.rs. Old logs: rules.rs. Rollbacks: history.rs.
-//! Locked snapshots: locks.rs. Parents outside the cluster: sources.rs.
-//! Encryption: volume_keys.rs, master_keys.rs, key_erasure.rs. Two sites: stretch.rs, sites.rs.
+//! unordered maps.
+//!
+//! | directory | subject |
+//! | --- | --- |
+//! | placement/ | OSDs, pools, the configurations and scrubs of PGs, and moves between OSDs |
+//! | volumes/ | volumes and their backings, fencing, layers and snapshots, jobs, deletion, space and mirrors |
+//! | keys/ | master keys, the keys of volumes, and erasure by key |
+//! | access/ | grants and TLS on the data path, the volume API's records and owners, and the audit trail |
+//! | monitoring/ | known daemons, events, capacity samples and mutes |
+//! | restore/ | bringing a backup of the state in line with the disks |
+//! | format/ | the bytes of log entries and snapshots |
+//!
+//! The files here concern the whole state: command.rs, level.rs (upgrades), rules.rs (old logs), history.rs (rollbacks)
+//! and invariants.rs.
 
-mod abandon;
-mod activity;
-mod admit;
-mod arrival;
-mod attachment;
-mod audit;
-mod backing;
-mod barrier;
-mod bin;
-mod capability;
-mod census;
-mod clone;
-mod coded;
+mod access;
 mod command;
-mod complete;
-mod copy_size;
-mod coverage;
-mod cutover;
-mod expendable;
 pub(crate) mod format;
-mod group;
-mod hardware;
 mod history;
-mod holders;
-mod identity;
-mod influx;
 mod invariants;
-mod job;
-mod key_erasure;
-mod layer;
-mod layout;
+mod keys;
 mod level;
-mod lineage;
-mod locality;
-mod locks;
-mod master_keys;
-mod merge;
-mod migrate;
-mod mirror;
-mod mode;
 mod monitoring;
-mod move_job;
-mod operations;
-mod osd;
-mod owner;
-mod page;
-mod pg;
-mod pg_table;
-mod plan;
-mod planner;
-mod pool;
-mod pool_delete;
-mod pool_plan;
-mod records;
-mod recovery;
-mod redundancy;
-mod reserve;
+mod placement;
 mod restore;
 mod rules;
-mod scheduled;
-mod scope;
-mod scrub;
-mod scrub_schedule;
-mod shrink;
-mod sites;
-mod snapshot;
-mod sources;
-mod span;
-mod split;
-mod stretch;
-mod terms;
-mod undo;
-pub(crate) mod usage;
-mod volume;
-mod volume_keys;
-mod volume_table;
-mod wipe;
-mod wipe_freed;
+mod volumes;
 
 #[cfg(test)]
 mod tests;
 
-pub use audit::AuditChange;
+pub use access::audit::AuditChange;
 pub use command::{Command, Verdict};
-pub(crate) use copy_size::CopySize;
-pub use coverage::Coverage;
-pub(crate) use expendable::{Candidates, Expendable};
 pub use format::FormatError;
-pub(crate) use hardware::check_hardware;
-pub(crate) use influx::ReportedSpace;
-pub(crate) use job::NO_GATEWAY;
-pub(crate) use locality::{Home, OsdSpace};
-pub(crate) use mirror::UnsentLayers;
 pub(crate) use monitoring::check_monitoring_texts;
 pub use monitoring::{Condition, DaemonRecord, MediaRecord, Monitoring, Notice, Observation};
-pub(crate) use recovery::FAULTS_MAX;
-pub(crate) use reserve::Demand;
-pub use restore::{Finding, RestoreError, decode_survey, encode_survey};
-pub use sites::SitesReview;
+pub(crate) use placement::moves::influx::ReportedSpace;
+pub(crate) use placement::moves::locality::{Home, OsdSpace};
+pub(crate) use placement::osds::hardware::check_hardware;
+pub(crate) use placement::pgs::recovery::FAULTS_MAX;
+pub use placement::pgs::sites::SitesReview;
+pub use restore::{Coverage, Finding, RestoreError, decode_survey, encode_survey};
+pub(crate) use volumes::deletion::expendable::{Candidates, Expendable};
+pub(crate) use volumes::jobs::copy_size::CopySize;
+pub(crate) use volumes::jobs::job::NO_GATEWAY;
+pub(crate) use volumes::mirror::UnsentLayers;
+pub(crate) use volumes::space::reserve::Demand;
+pub(crate) use volumes::space::usage;
 
 use ashlar_types::control::{ControlError, ControlReply, ControlRequest, Handling};
 use ashlar_types::history::OsdProcess;
@@ -123,24 +65,24 @@ use ashlar_types::{ClusterId, LayerId, Level, Name, OsdId, PgId, PoolId, Revisio
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-use attachment::GatewayRecord;
-use census::Census;
-use group::Groups;
+use access::records::Records;
 use history::History;
-use job::Jobs;
-use layer::LayerRecord;
-use layout::Places;
-pub use merge::MergeReview;
-use merge::Merges;
-use osd::OsdRecord;
-use pg_table::PgTable;
-use pool::PoolRecord;
-use records::Records;
-use reserve::Reserves;
-use scrub::Scrubs;
-use volume_table::VolumeTable;
-use wipe::Wipes;
-use wipe_freed::Sweeps;
+use placement::moves::layout::Places;
+use placement::osds::osd::OsdRecord;
+use placement::pgs::pg_table::PgTable;
+use placement::pgs::scrub::Scrubs;
+use placement::pools::pool::PoolRecord;
+use volumes::census::Census;
+use volumes::deletion::wipe::Wipes;
+use volumes::deletion::wipe_freed::Sweeps;
+use volumes::fencing::attachment::GatewayRecord;
+use volumes::jobs::job::Jobs;
+use volumes::layers::group::Groups;
+use volumes::layers::layer::LayerRecord;
+pub use volumes::layers::merge::MergeReview;
+use volumes::layers::merge::Merges;
+use volumes::space::reserve::Reserves;
+use volumes::volume_table::VolumeTable;
 
 /// A value and the revision that last changed it, so that a view can be told as a difference.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -181,11 +123,11 @@ pub struct ClusterState {
     /// With the name that each had, for the wipe records that outlive it.
     deleted_pools: BTreeMap<PoolId, Name>,
     pgs: PgTable,
-    codings: coded::Codings,
-    splits: split::Splits,
-    recovery: recovery::Recovery,
+    codings: placement::pgs::coded::Codings,
+    splits: placement::pools::split::Splits,
+    recovery: placement::pgs::recovery::Recovery,
     #[serde(default, skip_serializing_if = "is_default")]
-    complete: complete::CompleteCopies,
+    complete: placement::pgs::complete::CompleteCopies,
     scrubs: Scrubs,
     #[serde(default, skip_serializing_if = "is_default")]
     scrub_cursors: BTreeMap<PgId, ScrubCursor>,
@@ -200,13 +142,13 @@ pub struct ClusterState {
     // Volumes, and the work in progress on them.
     volumes: VolumeTable,
     #[serde(default, skip_serializing_if = "is_default")]
-    seeds: Option<identity::Seeds>,
+    seeds: Option<volumes::identity::Seeds>,
     /// The leader's time when it last recorded it for the bin, in seconds since 1970 (B3).
     #[serde(default, skip_serializing_if = "is_default")]
     bin_clock: Option<u64>,
     /// From level 8.
     #[serde(default, skip_serializing_if = "is_default")]
-    undo: BTreeMap<SnapshotId, undo::UndoRecord>,
+    undo: BTreeMap<SnapshotId, volumes::deletion::undo::UndoRecord>,
     layers: BTreeMap<LayerId, LayerRecord>,
     groups: Groups,
     reserves: Reserves,
@@ -219,31 +161,31 @@ pub struct ClusterState {
     lineages: BTreeMap<VolumeId, Vec<u8>>,
     merges: Merges,
     #[serde(default, skip_serializing_if = "is_default")]
-    reviewed: merge::Reviewed,
+    reviewed: volumes::layers::merge::Reviewed,
     jobs: Jobs,
     wipes: Wipes,
     wiping: Sweeps,
     #[serde(default, skip_serializing_if = "is_default")]
-    mirrors: mirror::Mirrors,
+    mirrors: volumes::mirror::Mirrors,
     #[serde(default, skip_serializing_if = "is_default")]
-    master_keys: master_keys::MasterKeys,
+    master_keys: keys::master_keys::MasterKeys,
     #[serde(default, skip_serializing_if = "is_default")]
-    erasures: key_erasure::Erasures,
+    erasures: keys::key_erasure::Erasures,
     #[serde(default, skip_serializing_if = "is_default")]
-    locks: locks::Locks,
+    locks: volumes::layers::locks::Locks,
     /// By their stand-ins.
     #[serde(default, skip_serializing_if = "is_default")]
     sources: BTreeMap<VolumeId, Source>,
 
     // Clients and their access.
     gateways: BTreeMap<String, GatewayRecord>,
-    terms: terms::TermsRevisions,
-    data_access: capability::DataAccess,
+    terms: volumes::fencing::terms::TermsRevisions,
+    data_access: access::capability::DataAccess,
     /// From level 8.
     #[serde(default, skip_serializing_if = "is_default")]
-    default_tls: capability::DefaultTls,
+    default_tls: access::capability::DefaultTls,
     records: Records,
-    trail: audit::Trail,
+    trail: access::audit::Trail,
 
     #[serde(default, skip_serializing_if = "is_default")]
     monitoring: Monitoring,
@@ -257,7 +199,7 @@ pub struct ClusterState {
     #[serde(skip)]
     census: Census,
     #[serde(skip)]
-    touched: owner::Touched,
+    touched: access::owner::Touched,
     /// The leader's time for the audited command that is being applied. `None` between commands.
     #[serde(skip)]
     asked_at: Option<u64>,
@@ -299,7 +241,7 @@ impl ClusterState {
             scrub_cursors: BTreeMap::new(),
             scrubs_since: BTreeMap::new(),
             merges: Merges::default(),
-            reviewed: merge::Reviewed::default(),
+            reviewed: volumes::layers::merge::Reviewed::default(),
             reserves: Reserves::default(),
             groups: Groups::default(),
             jobs: Jobs::default(),

@@ -5,7 +5,7 @@
 //! A cluster that serves has all of them. Only `apply` and the restore of an old backup need to ask.
 
 use super::ClusterState;
-use super::volume::VOLUMES_PER_POOL_MAX;
+use super::volumes::volume::VOLUMES_PER_POOL_MAX;
 use ashlar_types::Level;
 use ashlar_types::records::RecordsChange;
 

@@ -1,18 +1,18 @@
 //! The stored form of the volumes: one flat record for each backing, which is `hidden` if no volume has it.
 
 use super::compact::{self, CompactQos};
-use crate::state::arrival::Arrival;
-use crate::state::attachment::AttachmentRecord;
-use crate::state::backing::{Backing, User};
-use crate::state::bin::BinRecord;
-use crate::state::cutover::Successor;
-use crate::state::mode::ModeRecord;
-use crate::state::reserve::Reserve;
-use crate::state::snapshot::SnapshotRecord;
-use crate::state::span::Span;
-use crate::state::volume::{Description, Volume};
-use crate::state::volume_keys::KeyRecord;
-use crate::state::volume_table::VolumeTable;
+use crate::state::keys::volume_keys::KeyRecord;
+use crate::state::volumes::backing::{Backing, User};
+use crate::state::volumes::deletion::bin::BinRecord;
+use crate::state::volumes::fencing::attachment::AttachmentRecord;
+use crate::state::volumes::fencing::mode::ModeRecord;
+use crate::state::volumes::fencing::span::Span;
+use crate::state::volumes::jobs::arrival::Arrival;
+use crate::state::volumes::jobs::cutover::Successor;
+use crate::state::volumes::layers::snapshot::SnapshotRecord;
+use crate::state::volumes::space::reserve::Reserve;
+use crate::state::volumes::volume::{Description, Volume};
+use crate::state::volumes::volume_table::VolumeTable;
 use ashlar_types::control::{BaseLayer, VolumeProperties};
 use ashlar_types::owner::Owner;
 use ashlar_types::tagged::is_default;

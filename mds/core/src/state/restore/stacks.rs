@@ -2,8 +2,8 @@
 
 use super::PoolFences;
 use crate::state::ClusterState;
-use crate::state::backing::Backing;
-use crate::state::layer::LayerRecord;
+use crate::state::volumes::backing::Backing;
+use crate::state::volumes::layers::layer::LayerRecord;
 use ashlar_types::control::DiskMode;
 use ashlar_types::lineage::{MoveRecord, StackRecord};
 use ashlar_types::view::Fences;

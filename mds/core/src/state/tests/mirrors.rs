@@ -9,8 +9,8 @@ mod roles;
 mod volume_settings;
 
 use super::*;
-use crate::state::backing::Backing;
-use crate::state::volume::Volume;
+use crate::state::volumes::backing::Backing;
+use crate::state::volumes::volume::Volume;
 use ashlar_types::mirror::MirrorRole::{Demoted, Ended, Primary, Replica};
 use ashlar_types::mirror::{
     Cursor, Mirror, MirrorAction as A, MirrorChange, MirrorContact, MirrorId, MirrorRole, MirrorSettings, MirrorState,

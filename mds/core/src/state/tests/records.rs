@@ -1,4 +1,4 @@
-//! Changes of records and what they carry. Readers and conditions against a model: state/records/tests.rs.
+//! Changes of records and what they carry. Readers and conditions against a model: state/access/records/tests.rs.
 
 use super::*;
 use ashlar_types::records::{Condition, RecordKey, RecordsChange, RecordsDelta};

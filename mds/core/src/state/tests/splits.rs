@@ -62,7 +62,7 @@ fn a_plan_may_move_more_copies_off_an_osd_than_it_has_before_the_splits() {
 fn the_target_leaves_room_for_balance_whatever_the_sizes() {
     for (osds, replicas, kinds) in (6..120).flat_map(|osds| [(osds, 2, 1), (osds, 3, 1), (osds, 3, 2), (osds, 1, 5)]) {
         let sizes: Vec<u64> = (0..osds).map(|osd| 7 + osd % kinds).collect();
-        let copies = u64::from(split::pgs_needed(4096, &sizes, replicas)) * u64::from(replicas);
+        let copies = u64::from(placement::pools::split::pgs_needed(4096, &sizes, replicas)) * u64::from(replicas);
         let share = |size: u64| (copies * size) as f64 / sizes.iter().sum::<u64>() as f64;
         let room: f64 = sizes.iter().map(|size| (share(*size) * 1.03).floor()).sum();
         assert!(room >= copies as f64 && copies <= 68 * osds, "{copies} copies on {sizes:?}");

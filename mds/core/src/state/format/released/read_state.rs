@@ -1,15 +1,15 @@
 //! Reads state version 11. It keeps most properties of volumes and pools in tables of their own, which are folded into
 //! the records here.
 
-use crate::state::attachment::AttachmentRecord;
-use crate::state::backing::{Backing, User};
-use crate::state::bin::BinRecord;
 use crate::state::format::volume::{Past, Record, table};
-use crate::state::osd::OsdRecord;
-use crate::state::pool::PoolRecord;
+use crate::state::placement::osds::osd::OsdRecord;
+use crate::state::placement::pools::pool::PoolRecord;
 use crate::state::rules::FIRST_LEVEL;
-use crate::state::snapshot::SnapshotRecord;
-use crate::state::volume::{Description, Volume};
+use crate::state::volumes::backing::{Backing, User};
+use crate::state::volumes::deletion::bin::BinRecord;
+use crate::state::volumes::fencing::attachment::AttachmentRecord;
+use crate::state::volumes::layers::snapshot::SnapshotRecord;
+use crate::state::volumes::volume::{Description, Volume};
 use crate::state::{ClusterState, FormatError, Revised};
 use ashlar_types::erasure::Coding;
 use ashlar_types::{AttachmentId, Name, VolumeId};

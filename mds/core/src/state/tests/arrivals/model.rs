@@ -4,8 +4,8 @@
 
 use super::*;
 use crate::state::mix;
-use crate::state::snapshot::SnapshotRecord;
-use crate::state::volume::Volume;
+use crate::state::volumes::layers::snapshot::SnapshotRecord;
+use crate::state::volumes::volume::Volume;
 use ashlar_types::LayerId;
 use ashlar_types::mirror::{
     MirrorAction, MirrorChange, MirrorId, MirrorRole, MirrorSettings, PeerState, PeerView, PointId,
