@@ -113,7 +113,7 @@ impl MetadataNode {
         let (mut clock_offsets, mut media_changed, mut was_stopping) = (VecDeque::new(), unix_ms / 1000, false);
         let last = self.monitor.heard.remove(&report.id);
         let has_crashed = self.follows_crash(last.as_ref(), &report);
-        let stored = self.state.monitoring().daemons.get(&report.id).map(|record| &record.crashes);
+        let stored = self.state.monitoring().daemons().get(&report.id).map(|record| &record.crashes);
         let known = last.as_ref().map(|last| &last.crashes).or(stored);
         let mut crashes = known.map(|known| crashes::recent(known, unix_ms / 1000)).unwrap_or_default();
         crashes.extend(has_crashed.then_some(unix_ms / 1000));
@@ -189,7 +189,7 @@ impl MetadataNode {
     }
 
     fn check_room_for_api(&self, id: &DaemonId) -> Result<(), ControlError> {
-        let is_known = self.monitor.heard.contains_key(id) || self.state.monitoring().daemons.contains_key(id);
+        let is_known = self.monitor.heard.contains_key(id) || self.state.monitoring().daemons().contains_key(id);
         if is_known || self.front_ends().iter().filter(|id| id.kind == DaemonKind::Api).count() < API_INSTANCES_MAX {
             return Ok(());
         }
@@ -221,7 +221,7 @@ impl MetadataNode {
         let daemons = records.into_iter().map(|(id, record)| {
             let heard = self.monitor.heard.get(&id);
             DaemonStatus {
-                since: stored.daemons.get(&id).filter(|old| old.state == record.state).map(|_| record.since),
+                since: stored.daemons().get(&id).filter(|old| old.state == record.state).map(|_| record.since),
                 silent_ms: heard.map(|heard| millis(heard.age(ran))),
                 clock_offset_ms: heard.and_then(|heard| heard.clock_offset(ran)),
                 id,
@@ -235,9 +235,9 @@ impl MetadataNode {
             leading_ms: millis(ran - Tick(0)),
             daemons: daemons.collect(),
             media: media.filter(|(_, errors)| *errors != MediaErrors::default()).collect(),
-            recording_since: stored.since,
-            last_backup: stored.last_backup,
-            samples: stored.samples.clone(),
+            recording_since: stored.since(),
+            last_backup: stored.last_backup(),
+            samples: stored.samples().to_vec(),
             mutes: stored.mutes_at(now).cloned().collect(),
             pools,
             paths,

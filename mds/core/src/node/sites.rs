@@ -94,7 +94,7 @@ impl MetadataNode {
     }
 
     fn zone_of_node(&self, node: MdsId) -> Option<&str> {
-        let record = self.state.monitoring().daemons.get(&node.into()).filter(|_| !self.is_witness_node(node))?;
+        let record = self.state.monitoring().daemons().get(&node.into()).filter(|_| !self.is_witness_node(node))?;
         self.state.zone_of_host(&record.info.host)
     }
 

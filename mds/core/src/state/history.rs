@@ -91,7 +91,10 @@ impl ClusterState {
             || is_survey_outdated
             || disk.highest_layer.0 >= self.next.layer
             || disk.highest_session.0 >= self.next.session
-            || disk.promises.iter().any(|(pg, epoch)| self.pgs.get(pg).is_some_and(|known| known.value.epoch < *epoch))
+            || disk
+                .promises
+                .iter()
+                .any(|(pg, epoch)| self.placement.pgs().get(pg).is_some_and(|known| known.value.epoch < *epoch))
     }
 
     fn needs(&self, config: &PgConfig, osd: OsdId) -> bool {
@@ -100,7 +103,7 @@ impl ClusterState {
 
     /// R15: the refusal of an outdated disk of this OSD, unless the other members can catch it up.
     pub(crate) fn refusal_of_outdated(&self, osd: OsdId) -> Option<Rollback> {
-        let pgs = self.pgs.of_member(osd).filter(|config| self.needs(config, osd)).count();
+        let pgs = self.placement.pgs().of_member(osd).filter(|config| self.needs(config, osd)).count();
         (pgs > 0).then(|| Rollback::DiskRefused { osd, pgs: u32::try_from(pgs).unwrap_or(u32::MAX) })
     }
 
@@ -122,7 +125,7 @@ impl ClusterState {
             }
             // A restore may have given up writes that this disk has, and catching up never takes writes back (R8).
             let is_rebuilt = self.history.is_before_restore(mark.seen);
-            for pg in self.pgs.of_member(osd).map(|config| config.pg).collect::<Vec<_>>() {
+            for pg in self.placement.pgs().of_member(osd).map(|config| config.pg).collect::<Vec<_>>() {
                 self.take_out_of_sync(pg, osd, is_rebuilt);
             }
             self.history.marks.insert(osd, mark);
@@ -137,10 +140,11 @@ impl ClusterState {
     }
 
     pub(super) fn osd_resync(&mut self, osd: OsdId, only: Option<PgId>) -> Outcome {
-        if !self.osds.contains_key(&osd) || self.is_removed(osd) {
+        if !self.placement.osds().contains_key(&osd) || self.is_removed(osd) {
             return Err(not_found("OSD", osd));
         }
-        let configs: Vec<_> = self.pgs.of_member(osd).filter(|c| only.is_none_or(|pg| pg == c.pg)).collect();
+        let configs: Vec<_> =
+            self.placement.pgs().of_member(osd).filter(|c| only.is_none_or(|pg| pg == c.pg)).collect();
         if let Some(pg) = only.filter(|_| configs.is_empty()) {
             return Err(invalid(format!("{osd} is not a member of {pg}")));
         }

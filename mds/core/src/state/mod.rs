@@ -10,13 +10,16 @@
 //! | placement/ | OSDs, pools, the configurations and scrubs of PGs, and moves between OSDs |
 //! | volumes/ | volumes and their backings, fencing, layers and snapshots, jobs, deletion, space and mirrors |
 //! | keys/ | master keys, the keys of volumes, and erasure by key |
-//! | access/ | grants and TLS on the data path, the volume API's records and owners, and the audit trail |
+//! | access/ | grants and TLS on the data path, the volume API's records, and the audit trail |
 //! | monitoring/ | known daemons, events, capacity samples and mutes |
 //! | restore/ | bringing a backup of the state in line with the disks |
 //! | format/ | the bytes of log entries and snapshots |
 //!
 //! The files here concern the whole state: command.rs, level.rs (upgrades), rules.rs (old logs), history.rs (rollbacks)
 //! and invariants.rs.
+//!
+//! Each of the first five directories has a part of [`ClusterState`], whose fields are private to it. Other directories read
+//! the part through its methods, and change it through those or through the directory's methods of `ClusterState`.
 
 mod access;
 mod command;
@@ -48,6 +51,7 @@ pub use restore::{Coverage, Finding, RestoreError, decode_survey, encode_survey}
 pub(crate) use volumes::deletion::expendable::{Candidates, Expendable};
 pub(crate) use volumes::jobs::copy_size::CopySize;
 pub(crate) use volumes::jobs::job::NO_GATEWAY;
+pub use volumes::layers::merge::MergeReview;
 pub(crate) use volumes::mirror::UnsentLayers;
 pub(crate) use volumes::space::reserve::Demand;
 pub(crate) use volumes::space::usage;
@@ -55,34 +59,17 @@ pub(crate) use volumes::space::usage;
 use ashlar_types::control::{ControlError, ControlReply, ControlRequest, Handling};
 use ashlar_types::history::OsdProcess;
 use ashlar_types::monitoring::Mute;
-use ashlar_types::operations::Operations;
-use ashlar_types::scrub::ScrubCursor;
-use ashlar_types::sites::Sites;
-use ashlar_types::source::Source;
-use ashlar_types::tagged::is_default;
-use ashlar_types::view::{Barrier, ClusterView};
-use ashlar_types::{ClusterId, LayerId, Level, Name, OsdId, PgId, PoolId, Revision, SnapshotId, StableId, VolumeId};
+use ashlar_types::view::ClusterView;
+use ashlar_types::{ClusterId, LayerId, Level, Revision};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-use access::records::Records;
+use access::Access;
+use format::fields::stored_fields;
 use history::History;
-use placement::moves::layout::Places;
-use placement::osds::osd::OsdRecord;
-use placement::pgs::pg_table::PgTable;
-use placement::pgs::scrub::Scrubs;
-use placement::pools::pool::PoolRecord;
-use volumes::census::Census;
-use volumes::deletion::wipe::Wipes;
-use volumes::deletion::wipe_freed::Sweeps;
-use volumes::fencing::attachment::GatewayRecord;
-use volumes::jobs::job::Jobs;
-use volumes::layers::group::Groups;
-use volumes::layers::layer::LayerRecord;
-pub use volumes::layers::merge::MergeReview;
-use volumes::layers::merge::Merges;
-use volumes::space::reserve::Reserves;
-use volumes::volume_table::VolumeTable;
+use keys::Keys;
+use placement::Placement;
+use volumes::Volumes;
 
 /// A value and the revision that last changed it, so that a view can be told as a difference.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -105,7 +92,7 @@ struct NextIds {
 }
 
 /// The state of a cluster. See the header of this file.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClusterState {
     cluster: ClusterId,
     level: Level,
@@ -115,95 +102,25 @@ pub struct ClusterState {
     view_revision: Revision,
     next: NextIds,
     history: History,
-
-    // OSDs, pools and placement.
-    osds: BTreeMap<OsdId, Revised<OsdRecord>>,
-    places: Places,
-    pools: BTreeMap<PoolId, Revised<PoolRecord>>,
-    /// With the name that each had, for the wipe records that outlive it.
-    deleted_pools: BTreeMap<PoolId, Name>,
-    pgs: PgTable,
-    codings: placement::pgs::coded::Codings,
-    splits: placement::pools::split::Splits,
-    recovery: placement::pgs::recovery::Recovery,
-    #[serde(default, skip_serializing_if = "is_default")]
-    complete: placement::pgs::complete::CompleteCopies,
-    scrubs: Scrubs,
-    #[serde(default, skip_serializing_if = "is_default")]
-    scrub_cursors: BTreeMap<PgId, ScrubCursor>,
-    /// When each pool's scrub schedule began, in seconds since 1970.
-    #[serde(default, skip_serializing_if = "is_default")]
-    scrubs_since: BTreeMap<PoolId, u64>,
-    #[serde(default, skip_serializing_if = "is_default")]
-    operations: Revised<Operations>,
-    #[serde(default, skip_serializing_if = "is_default")]
-    sites: Sites,
-
-    // Volumes, and the work in progress on them.
-    volumes: VolumeTable,
-    #[serde(default, skip_serializing_if = "is_default")]
-    seeds: Option<volumes::identity::Seeds>,
-    /// The leader's time when it last recorded it for the bin, in seconds since 1970 (B3).
-    #[serde(default, skip_serializing_if = "is_default")]
-    bin_clock: Option<u64>,
-    /// From level 8.
-    #[serde(default, skip_serializing_if = "is_default")]
-    undo: BTreeMap<SnapshotId, volumes::deletion::undo::UndoRecord>,
-    layers: BTreeMap<LayerId, LayerRecord>,
-    groups: Groups,
-    reserves: Reserves,
-    barriers: BTreeMap<u64, Barrier>,
-    /// The last id that the scan for dead layers has covered (span.rs).
-    #[serde(default, skip_serializing_if = "is_default")]
-    scanned_layer: u64,
-    /// For the volumes with a pending barrier. They are kept apart because a stored floor has no room for one.
-    #[serde(default, skip_serializing_if = "is_default")]
-    lineages: BTreeMap<VolumeId, Vec<u8>>,
-    merges: Merges,
-    #[serde(default, skip_serializing_if = "is_default")]
-    reviewed: volumes::layers::merge::Reviewed,
-    jobs: Jobs,
-    wipes: Wipes,
-    wiping: Sweeps,
-    #[serde(default, skip_serializing_if = "is_default")]
-    mirrors: volumes::mirror::Mirrors,
-    #[serde(default, skip_serializing_if = "is_default")]
-    master_keys: keys::master_keys::MasterKeys,
-    #[serde(default, skip_serializing_if = "is_default")]
-    erasures: keys::key_erasure::Erasures,
-    #[serde(default, skip_serializing_if = "is_default")]
-    locks: volumes::layers::locks::Locks,
-    /// By their stand-ins.
-    #[serde(default, skip_serializing_if = "is_default")]
-    sources: BTreeMap<VolumeId, Source>,
-
-    // Clients and their access.
-    gateways: BTreeMap<String, GatewayRecord>,
-    terms: volumes::fencing::terms::TermsRevisions,
-    data_access: access::capability::DataAccess,
-    /// From level 8.
-    #[serde(default, skip_serializing_if = "is_default")]
-    default_tls: access::capability::DefaultTls,
-    records: Records,
-    trail: access::audit::Trail,
-
-    #[serde(default, skip_serializing_if = "is_default")]
+    placement: Placement,
+    volumes: Volumes,
+    keys: Keys,
+    access: Access,
     monitoring: Monitoring,
     /// Of the newest backup of the metadata.
-    #[serde(default, skip_serializing_if = "is_default")]
     coverage: Option<Coverage>,
-
-    // Derived from the rest.
-    #[serde(skip)]
-    volume_names: BTreeMap<Name, StableId>,
-    #[serde(skip)]
-    census: Census,
-    #[serde(skip)]
-    touched: access::owner::Touched,
-    /// The leader's time for the audited command that is being applied. `None` between commands.
-    #[serde(skip)]
-    asked_at: Option<u64>,
 }
+
+stored_fields!(ClusterState {
+    required cluster,
+    required level,
+    required applied,
+    required view_revision,
+    required next,
+    required history,
+    optional monitoring,
+    optional coverage,
+} except { placement, volumes, keys, access });
 
 /// What a handler gives back.
 type Outcome = Result<ControlReply, ControlError>;
@@ -222,54 +139,14 @@ impl ClusterState {
             level,
             applied: 1,
             view_revision: Revision(1),
-            osds: BTreeMap::new(),
-            pools: BTreeMap::new(),
-            pgs: PgTable::default(),
-            volumes: VolumeTable::default(),
-            seeds: None,
-            bin_clock: None,
-            undo: BTreeMap::new(),
-            asked_at: None,
-            volume_names: BTreeMap::new(),
-            layers: BTreeMap::new(),
-            gateways: BTreeMap::new(),
-            barriers: BTreeMap::new(),
-            scanned_layer: 0,
-            lineages: BTreeMap::new(),
             next: NextIds { osd: 1, pool: 1, volume: 1, layer: 1, snapshot: 1, attachment: 1, session: 1, barrier: 1 },
-            scrubs: Scrubs::default(),
-            scrub_cursors: BTreeMap::new(),
-            scrubs_since: BTreeMap::new(),
-            merges: Merges::default(),
-            reviewed: volumes::layers::merge::Reviewed::default(),
-            reserves: Reserves::default(),
-            groups: Groups::default(),
-            jobs: Jobs::default(),
-            wipes: Wipes::default(),
-            records: Records::default(),
-            wiping: Sweeps::default(),
-            mirrors: Default::default(),
-            master_keys: Default::default(),
-            erasures: Default::default(),
-            locks: Default::default(),
-            sources: BTreeMap::new(),
-            places: Places::default(),
-            deleted_pools: Default::default(),
-            codings: Default::default(),
-            splits: Default::default(),
-            recovery: Default::default(),
-            complete: Default::default(),
-            operations: Default::default(),
-            sites: Sites::default(),
-            terms: Default::default(),
-            data_access: Default::default(),
-            default_tls: Default::default(),
-            trail: Default::default(),
+            history: History::default(),
+            placement: Placement::default(),
+            volumes: Volumes::default(),
+            keys: Keys::default(),
+            access: Access::default(),
             monitoring: Monitoring::default(),
             coverage: None,
-            history: Default::default(),
-            touched: Default::default(),
-            census: Census::default(),
         }
     }
 
@@ -473,7 +350,9 @@ impl ClusterState {
     pub fn query(&self, request: &ControlRequest) -> Option<Result<ControlReply, ControlError>> {
         use ControlRequest as R;
         Some(match request {
-            R::PoolList => Ok(ControlReply::Pools(self.pools.values().map(|p| p.value.info.clone()).collect())),
+            R::PoolList => {
+                Ok(ControlReply::Pools(self.placement.pools().values().map(|p| p.value.info.clone()).collect()))
+            }
             R::VolumeList => Ok(ControlReply::Volumes(self.listed_volumes().map(|v| self.volume_info(v)).collect())),
             R::ListPage(query) => self.list_page(query),
             R::VolumeShow { name } => self.volume(name).map(|v| ControlReply::Volume(self.volume_info(v))),
@@ -523,14 +402,14 @@ impl ClusterState {
             cluster: self.cluster,
             revision: self.view_revision,
             data_path: self.data_path_since(revision),
-            osds: changed(&self.osds, revision, |o| o.info.clone()),
-            pools: changed(&self.pools, revision, |p| p.info.clone()),
-            pgs: self.pgs.since(revision),
-            barriers: self.barriers.values().map(|barrier| self.with_lineage(barrier)).collect(),
+            osds: changed(&self.placement.osds(), revision, |o| o.info.clone()),
+            pools: changed(&self.placement.pools(), revision, |p| p.info.clone()),
+            pgs: self.placement.pgs().since(revision),
+            barriers: self.volumes.barriers().values().map(|barrier| self.with_lineage(barrier)).collect(),
             merges: self.merges_in_view(),
-            scrubs: self.scrubs.since(revision),
+            scrubs: self.placement.scrub_changes(revision),
             reservations: self.reservations_since(revision),
-            wipes: self.wipes.wished(),
+            wipes: self.wished_wipes(),
             wipe_freed: self.wipe_freed_since(revision),
             splits: self.splits_since(revision),
             terms_revision: self.terms_revision(),

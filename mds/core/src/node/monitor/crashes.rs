@@ -25,7 +25,7 @@ impl MetadataNode {
             Some(last) if last.previous == Some(report.boot) => None,
             Some(last) => (!last.report.is_stopping).then_some(last.report.boot),
             None if report.id.kind == DaemonKind::Mds => {
-                self.state.monitoring().daemons.get(&report.id).map(|record| record.boot)
+                self.state.monitoring().daemons().get(&report.id).map(|record| record.boot)
             }
             None => None,
         };

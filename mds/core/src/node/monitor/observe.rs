@@ -32,24 +32,25 @@ impl MetadataNode {
         }
         let observation = Box::new(self.observation(at));
         if *observation != Observation::default() {
-            self.propose_own(Command::Observed { version: self.state.monitoring().version, at, observation });
+            self.propose_own(Command::Observed { version: self.state.monitoring().version(), at, observation });
         }
     }
 
     fn observation(&self, now: u64) -> Observation {
         let stored = self.state.monitoring();
-        let daemons = changes(&stored.daemons, &self.daemon_records(now));
+        let daemons = changes(stored.daemons(), &self.daemon_records(now));
         let mut facts = self.state.conditions(now, self.config.id, self.term());
-        let conditions = changes(&stored.conditions, &facts.current);
+        let conditions = changes(stored.conditions(), &facts.current);
         // Daemons come first, since they are usually the cause of the rest.
-        let of_daemons = daemons.iter().filter_map(|(id, new)| daemon_event(id, stored.daemons.get(id), new.as_ref()));
-        let of_conditions = conditions.iter().filter_map(|(key, new)| match (stored.conditions.get(key), new) {
+        let of_daemons =
+            daemons.iter().filter_map(|(id, new)| daemon_event(id, stored.daemons().get(id), new.as_ref()));
+        let of_conditions = conditions.iter().filter_map(|(key, new)| match (stored.conditions().get(key), new) {
             (Some(old), Some(new)) if old.value == new.value => None,
             (old, None) => old?.ending.clone(),
             (_, Some(_)) => facts.announcements.remove(key),
         });
         let events = of_daemons.chain(of_conditions).collect();
-        let media = changes(&stored.media, &self.media_records());
+        let media = changes(stored.media(), &self.media_records());
         Observation { daemons, media, conditions, events, sample: self.state.capacity_sample(now, self.osd_usage()) }
     }
 }

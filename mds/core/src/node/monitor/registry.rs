@@ -24,7 +24,13 @@ pub(super) fn is_front_end(id: &DaemonId) -> bool {
 
 impl MetadataNode {
     pub(super) fn front_ends(&self) -> BTreeSet<&DaemonId> {
-        self.state.monitoring().daemons.keys().chain(self.monitor.heard.keys()).filter(|id| is_front_end(id)).collect()
+        self.state
+            .monitoring()
+            .daemons()
+            .keys()
+            .chain(self.monitor.heard.keys())
+            .filter(|id| is_front_end(id))
+            .collect()
     }
 
     pub(super) fn drop_old_reports(&mut self) {
@@ -66,14 +72,14 @@ impl MetadataNode {
     }
 
     fn state_of_unheard(&self, id: &DaemonId, grace: Duration) -> DaemonState {
-        match self.state.monitoring().daemons.get(id).map_or(Up, |record| record.state) {
+        match self.state.monitoring().daemons().get(id).map_or(Up, |record| record.state) {
             Up if self.detector.ran() >= Tick(0) + grace => Silent,
             stored => stored,
         }
     }
 
     fn daemon_record(&self, id: &DaemonId, state: DaemonState, now: u64) -> DaemonRecord {
-        let stored = self.state.monitoring().daemons.get(id);
+        let stored = self.state.monitoring().daemons().get(id);
         let since = stored.filter(|record| record.state == state).map_or(now, |record| record.since);
         let (info, boot, crashes) = match (self.monitor.heard.get(id), stored) {
             (Some(heard), _) => (heard.report.info.clone(), heard.report.boot, recent(&heard.crashes, now)),
@@ -89,7 +95,7 @@ impl MetadataNode {
     }
 
     fn media_record(&self, osd: OsdId) -> MediaRecord {
-        let mut record = self.state.monitoring().media.get(&osd).copied().unwrap_or_default();
+        let mut record = self.state.monitoring().media().get(&osd).copied().unwrap_or_default();
         let Some(heard) = self.monitor.heard.get(&osd.into()) else { return record };
         let report = &heard.report;
         let counted = if record.boot == report.boot { record.counted } else { MediaCounts::default() };

@@ -55,26 +55,26 @@ impl Trail {
 
 impl ClusterState {
     pub(in crate::state) fn audited(&mut self, at: u64, by: String, what: String, command: Command) -> Outcome {
-        self.asked_at = Some(at);
+        self.access.asked_at = Some(at);
         let outcome = self.execute(command);
-        self.asked_at = None;
+        self.access.asked_at = None;
         match outcome {
             // A race that was lost: the caller decides again, and that is recorded.
             Err(ControlError::Conflict(_) | ControlError::Busy | ControlError::WrongEpoch { .. }) => {}
             // Fencing is done, and only not in force everywhere yet.
             Ok(_) | Err(ControlError::Fencing { .. }) => self.note(at, by, what),
-            Err(_) => self.trail.append(self.level(), at, by, what, true),
+            Err(_) => self.access.trail.append(self.level(), at, by, what, true),
         }
         outcome
     }
 
     /// Records a change that was made.
     pub(crate) fn note(&mut self, at: u64, by: String, what: String) {
-        self.trail.append(self.level(), at, by, what, false);
+        self.access.trail.append(self.level(), at, by, what, false);
     }
 
     pub(in crate::state) fn audit_list(&self, after: u64) -> Outcome {
-        let all = &self.trail.entries;
+        let all = &self.access.trail.entries;
         let entries =
             all.range(all.partition_point(|entry| entry.number <= after)..).take(PAGE_ENTRIES).cloned().collect();
         Ok(ControlReply::Audit(AuditPage { entries, newest: all.back().map_or(0, |entry| entry.number) }))

@@ -25,19 +25,19 @@ pub(in crate::state) struct DefaultTls {
 
 impl ClusterState {
     pub(crate) fn has_certificates(&self) -> bool {
-        self.default_tls.has_certificates
+        self.access.default_tls.has_certificates
     }
 
     pub(crate) fn keys(&self) -> Option<&KeyRing> {
-        self.data_access.keys.as_ref()
+        self.access.data_access.keys.as_ref()
     }
 
     pub(in crate::state) fn data_path_since(&self, revision: Revision) -> DataPath {
         DataPath {
             key: self.keys().map(|keys| keys.number),
-            tls: self.data_access.tls,
+            tls: self.access.data_access.tls,
             eras: self.history.eras_since(revision),
-            tls_between_hosts: self.default_tls.has_certificates && !self.default_tls.is_turned_off,
+            tls_between_hosts: self.access.default_tls.has_certificates && !self.access.default_tls.is_turned_off,
         }
     }
 
@@ -46,28 +46,31 @@ impl ClusterState {
         if self.keys().is_some_and(|old| old.rotated(keys.next) != keys) {
             return self.unchanged();
         }
-        self.data_access.keys = Some(keys);
+        self.access.data_access.keys = Some(keys);
         self.touch_view();
         self.done()
     }
 
     pub(in crate::state) fn data_tls_set(&mut self, on: bool) -> Outcome {
-        self.change_tls(on, DefaultTls { is_turned_off: !on && self.level() >= Level::EIGHT, ..self.default_tls })
+        self.change_tls(
+            on,
+            DefaultTls { is_turned_off: !on && self.level() >= Level::EIGHT, ..self.access.default_tls },
+        )
     }
 
     pub(in crate::state) fn data_tls_reset(&mut self) -> Outcome {
-        self.change_tls(false, DefaultTls { is_turned_off: false, ..self.default_tls })
+        self.change_tls(false, DefaultTls { is_turned_off: false, ..self.access.default_tls })
     }
 
     pub(in crate::state) fn certificates_found(&mut self, has_certificates: bool) -> Outcome {
-        self.change_tls(self.data_access.tls, DefaultTls { has_certificates, ..self.default_tls })
+        self.change_tls(self.access.data_access.tls, DefaultTls { has_certificates, ..self.access.default_tls })
     }
 
     fn change_tls(&mut self, everywhere: bool, default: DefaultTls) -> Outcome {
-        if (self.data_access.tls, self.default_tls) == (everywhere, default) {
+        if (self.access.data_access.tls, self.access.default_tls) == (everywhere, default) {
             return self.unchanged();
         }
-        (self.data_access.tls, self.default_tls) = (everywhere, default);
+        (self.access.data_access.tls, self.access.default_tls) = (everywhere, default);
         self.touch_view();
         self.done()
     }
@@ -113,7 +116,7 @@ impl ClusterState {
     pub(in crate::state) fn snapshot_grant(&self, volume: VolumeId, id: SnapshotId) -> Outcome {
         let backing = self.backings().get(&volume).ok_or_else(|| not_found("volume", volume))?;
         let snapshot =
-            self.volumes.get(&volume).and_then(|it| it.snapshots.values().find(|snapshot| snapshot.id == id));
+            self.volumes.table().get(&volume).and_then(|it| it.snapshots.values().find(|snapshot| snapshot.id == id));
         let snapshot = snapshot.ok_or_else(|| not_found("snapshot", id))?;
         if backing.snapshot_state(snapshot) == SnapshotState::Creating {
             let name = &self.describe(backing).name;

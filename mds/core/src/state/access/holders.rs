@@ -6,20 +6,20 @@ use ashlar_types::{JobId, LayerId, Name, OsdId, PgId, PoolId, SessionId, VolumeI
 
 impl ClusterState {
     pub fn osd_info(&self, osd: OsdId) -> Option<&OsdInfo> {
-        self.osds.get(&osd).map(|record| &record.value.info)
+        self.placement.osds().get(&osd).map(|record| &record.value.info)
     }
 
     pub fn has_member_on(&self, pg: PgId, host: &str) -> bool {
         let is_there = |osd: &OsdId| self.osd_info(*osd).is_some_and(|info| info.host == host);
-        self.pgs.get(&pg).is_some_and(|config| config.value.members.iter().any(is_there))
+        self.placement.pgs().get(&pg).is_some_and(|config| config.value.members.iter().any(is_there))
     }
 
     pub fn id_of_pool(&self, name: &str) -> Option<PoolId> {
-        self.pools.iter().find(|(_, pool)| pool.value.info.name.as_str() == name).map(|(id, _)| *id)
+        self.placement.pools().iter().find(|(_, pool)| pool.value.info.name.as_str() == name).map(|(id, _)| *id)
     }
 
     pub fn volume_id(&self, name: &Name) -> Option<VolumeId> {
-        self.volume_names.get(name).map(|id| self.volumes.by_stable_id(*id).id())
+        self.volumes.named(name).map(|volume| volume.id())
     }
 
     pub fn is_being_deleted(&self, name: &Name) -> bool {
@@ -40,7 +40,10 @@ impl ClusterState {
 
     /// Whether the gateway has the volume, or one of its snapshots, attached.
     pub fn has_attached(&self, gateway: &str, volume: VolumeId) -> bool {
-        self.volumes.get(&volume).is_some_and(|volume| volume.attachments.values().any(|a| a.gateway == gateway))
+        self.volumes
+            .table()
+            .get(&volume)
+            .is_some_and(|volume| volume.attachments.values().any(|a| a.gateway == gateway))
     }
 
     /// Whether the gateway has the volume by an attachment whose clients may make it larger.
@@ -50,12 +53,12 @@ impl ClusterState {
     }
 
     pub fn is_worker(&self, gateway: &str, job: JobId, session: SessionId) -> bool {
-        let worker = self.jobs.get(job).and_then(|job| job.worker.as_ref());
+        let worker = self.volumes.jobs().get(job).and_then(|job| job.worker.as_ref());
         worker.is_some_and(|worker| worker.gateway == gateway && worker.session == session)
     }
 
     pub fn has_volume_of(&self, gateway: &str, job: JobId) -> bool {
-        self.jobs.get(job).is_some_and(|job| self.uses(gateway, job.volume))
+        self.volumes.jobs().get(job).is_some_and(|job| self.uses(gateway, job.volume))
     }
 
     /// Whether the gateway uses a clone that stands on this layer, directly or through other clones.
@@ -80,8 +83,8 @@ impl ClusterState {
 
     /// By an attachment, or for a job.
     fn uses(&self, gateway: &str, volume: VolumeId) -> bool {
-        let jobs = self.jobs.of(volume).into_iter().chain(self.copy_job_of(volume));
+        let jobs = self.volumes.jobs().of(volume).into_iter().chain(self.copy_job_of(volume));
         jobs.filter_map(|job| job.worker.as_ref()).any(|worker| worker.gateway == gateway)
-            || self.volumes.get(&volume).is_some_and(|v| v.attachments.values().any(|a| a.gateway == gateway))
+            || self.volumes.table().get(&volume).is_some_and(|v| v.attachments.values().any(|a| a.gateway == gateway))
     }
 }

@@ -229,19 +229,19 @@ impl Records {
 
 impl ClusterState {
     pub fn record(&self, key: &str) -> Option<&Record> {
-        self.records.live.get(&RecordKey::new(key).ok()?)
+        self.access.records.live.get(&RecordKey::new(key).ok()?)
     }
 
     /// Those whose keys begin with `prefix`, each with the rest of its key.
     pub fn records_below(&self, prefix: &str) -> impl Iterator<Item = (&str, &Record)> {
-        let from = self.records.live.range(RecordKey::new(prefix).unwrap_or_else(|_| RecordKey::first())..);
+        let from = self.access.records.live.range(RecordKey::new(prefix).unwrap_or_else(|_| RecordKey::first())..);
         from.map_while(move |(key, record)| Some((key.as_str().strip_prefix(prefix)?, record)))
     }
 
     /// Refuses what the log would refuse as well, without an entry that has to be written for it. It may be asked of a state that is not the newest.
     pub(crate) fn check_records_change(&self, change: &RecordsChange) -> Result<(), ControlError> {
         change.check(self.rules().record_value_bytes_max()).map_err(|error| invalid(error.to_string()))?;
-        match change.conditions.iter().find(|condition| self.records.is_lost(condition)) {
+        match change.conditions.iter().find(|condition| self.access.records.is_lost(condition)) {
             Some(lost) => Err(ControlError::Conflict(lost.clone())),
             None => Ok(()),
         }
@@ -249,35 +249,35 @@ impl ClusterState {
 
     pub(in crate::state) fn records_change(&mut self, change: RecordsChange) -> Outcome {
         change.check(self.rules().record_value_bytes_max()).map_err(|error| invalid(error.to_string()))?;
-        self.records.check_room(&change)?;
+        self.access.records.check_room(&change)?;
         let revision = Revision(self.applied);
         let RecordsChange { conditions, command, put, delete } = change;
-        if let Some(broken) = conditions.into_iter().find(|condition| !self.records.holds(condition, revision)) {
+        if let Some(broken) = conditions.into_iter().find(|condition| !self.access.records.holds(condition, revision)) {
             return Err(ControlError::Conflict(broken));
         }
         let claims = self.check_claims(command.is_some(), &put, &delete)?;
         command.iter().try_for_each(|command| self.check_tenant_deletion(command, &claims))?;
         // The last that can be refused, and it leaves no trace if it is (S3).
         let reply = command.map(|command| self.apply_request(command)).transpose()?.map(Box::new);
-        put.into_iter().for_each(|(key, value)| self.records.put(revision, key, value));
-        delete.into_iter().for_each(|key| self.records.delete(revision, key));
+        put.into_iter().for_each(|(key, value)| self.access.records.put(revision, key, value));
+        delete.into_iter().for_each(|key| self.access.records.delete(revision, key));
         self.apply_claims(claims);
-        self.records.forget_deletions(GONE_MAX);
+        self.access.records.forget_deletions(GONE_MAX);
         Ok(ControlReply::RecordsChanged { revision, reply })
     }
 
     pub(in crate::state) fn records_since(&self, revision: Revision, whole_at: Revision) -> Outcome {
-        Ok(ControlReply::Records(self.records.since(revision, whole_at, Revision(self.applied))))
+        Ok(ControlReply::Records(self.access.records.since(revision, whole_at, Revision(self.applied))))
     }
 
     pub(in crate::state) fn records_of(&self, prefix: &str, after: Option<&RecordKey>) -> Outcome {
-        Ok(ControlReply::Records(self.records.of(prefix, after, Revision(self.applied))))
+        Ok(ControlReply::Records(self.access.records.of(prefix, after, Revision(self.applied))))
     }
 
     pub(in crate::state) fn assert_records(&self) {
-        assert!(self.records.is_consistent(), "K1: each record stands once among the changes");
-        assert!(self.records.forgotten.0 <= self.applied, "K2: what is forgotten has been");
-        assert!(self.records.gone.len() <= GONE_MAX, "deletions are forgotten some time");
+        assert!(self.access.records.is_consistent(), "K1: each record stands once among the changes");
+        assert!(self.access.records.forgotten.0 <= self.applied, "K2: what is forgotten has been");
+        assert!(self.access.records.gone.len() <= GONE_MAX, "deletions are forgotten some time");
     }
 }
 

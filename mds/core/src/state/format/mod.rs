@@ -2,6 +2,7 @@
 //! The payload is in the [`tagged`] encoding. The positional formats of 0.1.0 are only read, in `released`.
 
 pub(super) mod compact;
+pub(super) mod fields;
 pub(super) mod placement_v9;
 mod released;
 pub(super) mod volume;
@@ -78,8 +79,7 @@ impl ClusterState {
             (released::SNAPSHOT_VERSION, payload) => released::read_state(payload)?,
             _ => return Err(FormatError::Outdated { what }),
         };
-        state.volume_names = state.listed_volumes().map(|volume| (volume.name.clone(), volume.stable_id)).collect();
-        state.census = state.recount();
+        state.index_volumes();
         Ok(state)
     }
 

@@ -15,7 +15,7 @@ pub(in crate::state) type Erasures = BTreeMap<StableId, Erasure>;
 impl ClusterState {
     /// Remembers that a peer may still hold the volume's data, under a key of its own.
     pub(in crate::state) fn note_replica(&mut self, volume: VolumeId, peer: &Name) {
-        if let Some(key) = &mut self.backing_mut(volume).key {
+        if let Some(key) = self.volumes.key_mut(volume) {
             key.peers.insert(peer.clone());
         }
     }
@@ -23,12 +23,12 @@ impl ClusterState {
     /// Call this just before the volume's record is removed.
     pub(in crate::state) fn erase_key(&mut self, volume: VolumeId) {
         // A rewrap that is still in the log may have used a newer version than the stored key has.
-        let newest = self.master_keys.newest().map(|master| master.version);
+        let newest = self.keys.master_keys.newest().map(|master| master.version);
         let erasure = newest.and_then(|newest| self.erasure_of(self.backing(volume), ErasureState::Pending(newest)));
         self.set_key(volume, None);
         let Some(erasure) = erasure else { return };
-        self.erasures.insert(erasure.stable_id(), erasure);
-        if self.erasures.len() > ERASURES_MAX {
+        self.keys.erasures.insert(erasure.stable_id(), erasure);
+        if self.keys.erasures.len() > ERASURES_MAX {
             // Versions are destroyed in order, so a complete erasure goes before a pending one whatever their dates.
             let age = |erasure: &&Erasure| match erasure.state {
                 ErasureState::Pending(version) if self.rules().forgets_complete_erasures_first() => {
@@ -36,8 +36,8 @@ impl ClusterState {
                 }
                 _ => (0, erasure.at),
             };
-            let oldest = self.erasures.values().min_by_key(age).map(|erasure| erasure.stable_id());
-            oldest.and_then(|id| self.erasures.remove(&id));
+            let oldest = self.keys.erasures.values().min_by_key(age).map(|erasure| erasure.stable_id());
+            oldest.and_then(|id| self.keys.erasures.remove(&id));
         }
     }
 
@@ -46,18 +46,18 @@ impl ClusterState {
         let key = backing.key.as_ref().filter(|key| key.wrapped.is_some())?;
         let description = self.describe(backing);
         let (id, identity) = key.moved.unwrap_or((StableId::of_first(backing.id), self.identity_of(description)));
-        let earlier = self.erasures.get(&id).into_iter().flat_map(|erasure| &erasure.peers);
+        let earlier = self.keys.erasures.get(&id).into_iter().flat_map(|erasure| &erasure.peers);
         let peers = earlier.chain(&key.peers).cloned().collect();
-        let (name, at) = (description.name.clone(), self.trail.newest_time());
+        let (name, at) = (description.name.clone(), self.access.newest_audit_time());
         Some(Erasure { first_id: id.first_backing(), identity, name, at, is_deleted: true, state, peers })
     }
 
     pub(in crate::state) fn erasure_list(&self) -> Vec<Erasure> {
-        let mut all = self.erasures.clone();
+        let mut all = self.keys.erasures.clone();
         let mut living = BTreeSet::new();
-        let newest = self.master_keys.newest().map_or(0, |master| master.version);
+        let newest = self.keys.master_keys.newest().map_or(0, |master| master.version);
         // A plain volume has a record too, if its encryption was cancelled.
-        for (backing, _, volume) in self.volumes.iter() {
+        for (backing, _, volume) in self.volumes.table().iter() {
             if let Some(volume) = volume {
                 living.extend((backing.key.is_some() || !volume.formers.is_empty()).then_some(volume.stable_id));
                 continue;
@@ -81,7 +81,7 @@ impl ClusterState {
         }
         for erasure in all.values_mut() {
             erasure.is_deleted = !living.contains(&erasure.stable_id());
-            if matches!(erasure.state, ErasureState::Pending(version) if self.master_keys.are_destroyed(version)) {
+            if matches!(erasure.state, ErasureState::Pending(version) if self.keys.master_keys.are_destroyed(version)) {
                 erasure.state = ErasureState::Complete;
             }
         }

@@ -49,7 +49,7 @@ impl MasterKeys {
 impl ClusterState {
     /// Oldest first.
     pub fn master_keys(&self) -> impl Iterator<Item = &MasterKey> {
-        self.master_keys.versions.iter()
+        self.keys.master_keys.versions.iter()
     }
 
     pub(super) fn check_rotation(&self) -> Result<(), ControlError> {
@@ -64,15 +64,15 @@ impl ClusterState {
     pub(super) fn master_key_add(&mut self, master: MasterKey) -> Outcome {
         self.check_rotation()?;
         check_text("the master key's name", &master.name, false)?;
-        if master.version != self.master_keys.newest().map_or(1, |newest| newest.version + 1) {
+        if master.version != self.keys.master_keys.newest().map_or(1, |newest| newest.version + 1) {
             return Err(unavailable("the master key has just been rotated by another request"));
         }
-        self.master_keys.versions.push_back(master);
+        self.keys.master_keys.versions.push_back(master);
         self.done()
     }
 
     pub(super) fn master_key_relocate(&mut self, version: u32, store: KeyStore) -> Outcome {
-        let master = self.master_keys.get_mut(version)?;
+        let master = self.keys.master_keys.get_mut(version)?;
         if std::mem::discriminant(&master.store) != std::mem::discriminant(&store) {
             return Err(invalid(format!(
                 "version {version} of the master key is in {}; use `ashlar key rotate` to change to {store}",
@@ -84,16 +84,16 @@ impl ClusterState {
     }
 
     pub(super) fn master_key_backed_up(&mut self, names: &[String]) -> Outcome {
-        for master in self.master_keys.versions.iter_mut().filter(|master| names.contains(&master.name)) {
+        for master in self.keys.master_keys.versions.iter_mut().filter(|master| names.contains(&master.name)) {
             master.is_backed_up = true;
         }
         self.done()
     }
 
     pub(super) fn master_key_destroy(&mut self, version: u32, needs_backups: bool) -> Outcome {
-        self.master_keys.get_mut(version)?;
+        self.keys.master_keys.get_mut(version)?;
         let refusal = format!("cannot destroy version {version} of the master key");
-        if self.master_keys.newest().is_some_and(|newest| newest.version == version) {
+        if self.keys.master_keys.newest().is_some_and(|newest| newest.version == version) {
             return Err(wrong_state(format!("{refusal}: it is the newest; run `ashlar key rotate` first")));
         }
         let older = self.master_keys().filter(|master| master.version <= version);
@@ -106,7 +106,7 @@ impl ClusterState {
         if needs_backups && !is_begun {
             self.key_status().check_backups(self.has_backup_beyond(version)).map_err(wrong_state)?;
         }
-        for master in self.master_keys.versions.iter_mut().filter(|master| master.version <= version) {
+        for master in self.keys.master_keys.versions.iter_mut().filter(|master| master.version <= version) {
             if master.state == MasterKeyState::Live {
                 master.state = MasterKeyState::Destroying;
             }
@@ -115,12 +115,12 @@ impl ClusterState {
     }
 
     pub(super) fn master_key_destroyed(&mut self, version: u32) -> Outcome {
-        let master = self.master_keys.get_mut(version)?;
+        let master = self.keys.master_keys.get_mut(version)?;
         if master.state == MasterKeyState::Live {
             return Err(wrong_state(format!("version {version} of the master key is not being destroyed")));
         }
         master.state = MasterKeyState::Destroyed;
-        let versions = &mut self.master_keys.versions;
+        let versions = &mut self.keys.master_keys.versions;
         let destroyed = versions.iter().take_while(|master| master.state == MasterKeyState::Destroyed).count();
         versions.drain(..destroyed.saturating_sub(DESTROYED_KEPT));
         self.done()
@@ -140,14 +140,14 @@ impl ClusterState {
     }
 
     pub(super) fn key_status(&self) -> KeyStatus {
-        let keys = &self.census.keys;
-        let pools = self.pools.values().map(|pool| &pool.value).filter(|pool| pool.encrypts);
+        let keys = &self.volumes.census().keys;
+        let pools = self.placement.pools().values().map(|pool| &pool.value).filter(|pool| pool.encrypts);
         KeyStatus {
             versions: self.master_keys().map(|master| (master.clone(), keys.count(master.version))).collect(),
             pending: keys.count(PENDING),
             lost: keys.of(LOST).map(|volume| self.describe(self.backing(volume)).name.clone()).collect(),
             pools: pools.map(|pool| pool.info.name.clone()).collect(),
-            rewrapped_at: self.master_keys.rewrapped_at,
+            rewrapped_at: self.keys.master_keys.rewrapped_at,
             ..KeyStatus::default()
         }
     }

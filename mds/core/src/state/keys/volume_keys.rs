@@ -49,7 +49,7 @@ impl ClusterState {
     }
 
     pub(in crate::state) fn pool_encrypts(&self, pool: PoolId) -> bool {
-        self.pools[&pool].value.encrypts
+        self.placement.pool(pool).encrypts
     }
 
     /// Applies [`ControlRequest::Encrypt`].
@@ -81,22 +81,9 @@ impl ClusterState {
         }
     }
 
-    /// Keeps the census in step, and returns the previous record.
-    pub(super) fn set_key(&mut self, volume: VolumeId, key: Option<Box<KeyRecord>>) -> Option<Box<KeyRecord>> {
-        let version = key.as_ref().map(|key| key.version());
-        let old = std::mem::replace(&mut self.backing_mut(volume).key, key);
-        if let Some(old) = &old {
-            self.census.keys.remove(old.version(), volume);
-        }
-        if let Some(version) = version {
-            self.census.keys.insert(version, volume);
-        }
-        old
-    }
-
     /// Encrypts the target of a move.
     pub(in crate::state) fn give_next_key(&mut self, source: VolumeId, target: VolumeId) {
-        let moved = Some((self.volumes[&source].stable_id, self.identity_of(&self.volumes[&source])));
+        let moved = Some((self.volumes.table()[&source].stable_id, self.identity_of(&self.volumes.table()[&source])));
         self.set_key(target, Some(Box::new(KeyRecord { moved, ..KeyRecord::default() })));
         let is_local = self.backing(source).key.as_ref().map_or(!self.takes_writes(source), |key| key.is_local);
         self.set_key_local(target, is_local);
@@ -106,7 +93,7 @@ impl ClusterState {
     pub(in crate::state) fn set_key_local(&mut self, volume: VolumeId, is_local: bool) {
         let is_local = is_local && self.rules().tracks_local_keys();
         for id in [volume].into_iter().chain(self.target_of(volume)) {
-            self.backing_mut(id).key.iter_mut().for_each(|key| key.is_local = is_local);
+            self.volumes.key_mut(id).into_iter().for_each(|key| key.is_local = is_local);
         }
     }
 
@@ -121,18 +108,18 @@ impl ClusterState {
 
     pub(super) fn pool_encrypt(&mut self, name: &Name, on: bool) -> Outcome {
         let pool = self.pool_for_volume(Some(name))?;
-        self.pool_mut(pool).encrypts = on;
+        self.set_encrypts(pool, on);
         self.done()
     }
 
     /// Skips a key whose volume has gone or has another one by now, so a late or repeated request is harmless (N1).
     pub(super) fn keys_store(&mut self, keys: Vec<(VolumeId, Option<u32>, WrappedKey)>, at: u64) -> Outcome {
-        let newest = self.master_keys.newest().map(|master| master.version);
+        let newest = self.keys.master_keys.newest().map(|master| master.version);
         for (volume, replaces, wrapped) in keys {
             let Some(old) = self.backings().get(&volume).and_then(|backing| backing.key.clone()) else { continue };
             if old.version() == replaces.unwrap_or(PENDING) && !old.is_lost && Some(wrapped.version) == newest {
                 self.set_key(volume, Some(Box::new(KeyRecord { wrapped: Some(wrapped), ..*old })));
-                self.master_keys.rewrapped_at = replaces.map(|_| at).or(self.master_keys.rewrapped_at);
+                self.keys.master_keys.rewrapped_at = replaces.map(|_| at).or(self.keys.master_keys.rewrapped_at);
             }
         }
         self.done()
@@ -150,7 +137,8 @@ impl ClusterState {
                 )));
             }
             Some(key) => EncryptionReply::Wrapped(key.wrapped.clone().map(|wrapped| {
-                let master = self.master_keys.get(wrapped.version).expect("a version that wraps keys is kept").clone();
+                let master =
+                    self.keys.master_keys.get(wrapped.version).expect("a version that wraps keys is kept").clone();
                 (wrapped, master)
             })),
         };
@@ -164,7 +152,7 @@ impl ClusterState {
 
     /// A new key would turn the data of these volumes into garbage. `written` has the layers with chunks on the disks.
     pub(in crate::state) fn lose_missing_keys(&mut self, written: &BTreeMap<LayerId, u64>) -> Vec<Name> {
-        let with_data = written.keys().filter_map(|layer| Some(self.layers.get(layer)?.volume));
+        let with_data = written.keys().filter_map(|layer| Some(self.volumes.layers().get(layer)?.volume));
         let lost: BTreeSet<VolumeId> = with_data.filter(|volume| self.lacks_key(*volume)).collect();
         let mut names = Vec::new();
         for volume in lost.into_iter().filter(|volume| !self.backing(*volume).floor.closed).collect::<Vec<_>>() {
@@ -187,22 +175,23 @@ impl ClusterState {
 
     /// The volumes whose keys must stay available while a key store is down.
     pub fn keys_in_use(&self) -> BTreeSet<VolumeId> {
-        if self.census.keys.is_empty() {
+        if self.volumes.census().keys.is_empty() {
             return BTreeSet::new();
         }
-        let busy = self.census.attached.iter().copied().chain(self.jobs.all().map(|job| job.volume));
+        let busy =
+            self.volumes.census().attached.iter().copied().chain(self.volumes.jobs().all().map(|job| job.volume));
         let mirrored = self.mirrors().flat_map(|mirror| mirror.members.iter().filter_map(|member| member.volume));
         busy.chain(mirrored).flat_map(|volume| self.keys_for(self.backing(volume))).collect()
     }
 
     /// The volumes that have no key yet.
     pub fn keys_to_create(&self) -> impl Iterator<Item = VolumeId> + '_ {
-        self.census.keys.of(PENDING)
+        self.volumes.census().keys.of(PENDING)
     }
 
     /// The stored keys that this version of the master key wraps, each with its volume's id and name.
     pub fn keys_of_version(&self, version: u32) -> impl Iterator<Item = (VolumeId, &Name, &WrappedKey)> {
-        let backings = self.census.keys.of(version).map(|id| self.backing(id));
+        let backings = self.volumes.census().keys.of(version).map(|id| self.backing(id));
         backings.filter_map(|it| Some((it.id, &self.describe(it).name, it.key.as_ref()?.wrapped.as_ref()?)))
     }
 
@@ -238,7 +227,7 @@ impl ClusterState {
     }
 
     pub(in crate::state) fn assert_keys(&self) {
-        for (backing, Description { name, .. }, _) in self.volumes.iter() {
+        for (backing, Description { name, .. }, _) in self.volumes.table().iter() {
             let copied = backing.origin.map(|origin| origin.volume).into_iter().chain(backing.replaces());
             assert!(
                 backing.key.is_some() || copied.into_iter().all(|it| !self.is_encrypted(it)),
@@ -246,7 +235,7 @@ impl ClusterState {
             );
             let wrapped = backing.key.as_ref().and_then(|key| key.wrapped.as_ref());
             assert!(
-                wrapped.is_none_or(|it| self.master_keys.is_live(it.version)),
+                wrapped.is_none_or(|it| self.keys.master_keys.is_live(it.version)),
                 "the key of {name} can be unwrapped"
             );
         }

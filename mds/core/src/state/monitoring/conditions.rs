@@ -42,7 +42,7 @@ impl ClusterState {
         self.osd_conditions(&mut all);
         self.site_conditions(&mut all);
         self.media_conditions(&mut all);
-        self.pools.values().for_each(|pool| self.pool_conditions(&pool.value.info, &mut all));
+        self.placement.pools().values().for_each(|pool| self.pool_conditions(&pool.value.info, &mut all));
         self.job_conditions(&mut all);
         self.mirror_conditions(now, &mut all);
         all
@@ -59,7 +59,7 @@ impl ClusterState {
             let message = "the metadata was restored; the events since its backup are lost".to_owned();
             all.add("restore", first.since.0, Notice::new(Warning, "metadata_restored", "cluster", message), None);
         }
-        for host in self.operations.value.maintenance.keys() {
+        for host in self.placement.hosts_in_maintenance() {
             let notice = Notice::new(Info, "maintenance_started", host, format!("host {host} is in maintenance"));
             let ending = ("maintenance_ended", format!("the maintenance of host {host} has ended"));
             all.add(format!("maintenance/{host}"), "", notice, Some(ending));
@@ -74,7 +74,7 @@ impl ClusterState {
     }
 
     fn osd_conditions(&self, all: &mut Conditions) {
-        for osd in self.osds.keys() {
+        for osd in self.placement.osds().keys() {
             let (severity, why) = match self.place(*osd).out {
                 None => continue,
                 Some(Out::Asked) => (Info, "on request"),
@@ -138,7 +138,7 @@ impl ClusterState {
         let count_below = |needed: Option<usize>| {
             let is_below =
                 |pg: &&PgConfig| pg.primary.is_none() || pg.in_sync.len() < needed.unwrap_or(pg.min_size.into());
-            self.pgs.of_pool(*id).filter(is_below).count()
+            self.placement.pgs().of_pool(*id).filter(is_below).count()
         };
         let grades = [
             (Some(self.in_sync_min(*id)), Error, "pool_unavailable", "are unavailable"),
@@ -154,8 +154,7 @@ impl ClusterState {
             worst.unwrap_or_else(|| Notice::new(Info, "pool_ok", name, format!("pool {name} has full redundancy")));
         all.add(id, notice.kind.clone(), notice, Some(("pool_deleted", format!("pool {name} was deleted"))));
 
-        let mut scrubs = self.pgs.of_pool(*id).filter_map(|config| self.scrubs.pgs.get(&config.pg));
-        if scrubs.any(|scrub| scrub.value.mismatches() > 0 || scrub.value.unrepaired_blocks() > 0) {
+        if self.placement.has_scrub_damage(*id) {
             let message = format!("a scrub found damage in pool {name} that it could not repair");
             let ending = ("scrub_clean", format!("scrubs no longer report damage in pool {name}"));
             all.add(format!("{id}/scrub"), "", Notice::new(Error, "scrub_damage", name, message), Some(ending));
@@ -173,7 +172,7 @@ impl ClusterState {
             };
             (job.id, format!("{verb} volume {}", job.volume_name), job.paused, job.state == JobState::Failed)
         });
-        let moves = self.recovery.jobs.iter().map(|(id, job)| {
+        let moves = self.placement.move_jobs().map(|(id, job)| {
             let what = match job.goal {
                 MoveGoal::Drain(osd) => format!("drain {osd}"),
                 MoveGoal::Replace { osd, with } => format!("replace {osd} with {with}"),

@@ -21,19 +21,47 @@ use std::collections::{BTreeMap, VecDeque};
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Monitoring {
     /// Rises with each change that invalidates an [`Observation`] in flight.
-    pub version: u64,
+    version: u64,
     /// The time of the first observation.
-    pub since: Option<u64>,
-    pub daemons: BTreeMap<DaemonId, DaemonRecord>,
-    pub media: BTreeMap<OsdId, MediaRecord>,
-    pub conditions: BTreeMap<String, Condition>,
-    pub events: VecDeque<Event>,
-    pub samples: Vec<CapacitySample>,
-    pub mutes: Vec<Mute>,
-    pub last_backup: Option<u64>,
+    since: Option<u64>,
+    daemons: BTreeMap<DaemonId, DaemonRecord>,
+    media: BTreeMap<OsdId, MediaRecord>,
+    conditions: BTreeMap<String, Condition>,
+    events: VecDeque<Event>,
+    samples: Vec<CapacitySample>,
+    mutes: Vec<Mute>,
+    last_backup: Option<u64>,
 }
 
 impl Monitoring {
+    pub(crate) fn version(&self) -> u64 {
+        self.version
+    }
+
+    pub(crate) fn since(&self) -> Option<u64> {
+        self.since
+    }
+
+    pub fn daemons(&self) -> &BTreeMap<DaemonId, DaemonRecord> {
+        &self.daemons
+    }
+
+    pub(crate) fn media(&self) -> &BTreeMap<OsdId, MediaRecord> {
+        &self.media
+    }
+
+    pub(crate) fn conditions(&self) -> &BTreeMap<String, Condition> {
+        &self.conditions
+    }
+
+    pub(crate) fn samples(&self) -> &[CapacitySample] {
+        &self.samples
+    }
+
+    pub(crate) fn last_backup(&self) -> Option<u64> {
+        self.last_backup
+    }
+
     pub(crate) fn mutes_at(&self, now: u64) -> impl Iterator<Item = &Mute> {
         self.mutes.iter().filter(move |mute| now < mute.until)
     }
@@ -106,7 +134,7 @@ impl ClusterState {
     }
 
     pub(super) fn media_errors_clear(&mut self, osd: OsdId) -> Outcome {
-        if !self.osds.contains_key(&osd) || self.is_removed(osd) {
+        if !self.placement.osds().contains_key(&osd) || self.is_removed(osd) {
             return Err(not_found("OSD", osd));
         }
         // The rest of the record stays, because the running process keeps reporting the same errors.
@@ -139,6 +167,6 @@ impl ClusterState {
     }
 
     pub(crate) fn pool_ids(&self) -> impl Iterator<Item = PoolId> {
-        self.pools.keys().copied()
+        self.placement.pools().keys().copied()
     }
 }

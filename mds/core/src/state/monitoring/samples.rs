@@ -18,7 +18,9 @@ impl ClusterState {
         now: u64,
         usage: impl Iterator<Item = (OsdId, OsdUsage)>,
     ) -> Option<CapacitySample> {
-        if self.pools.is_empty() || self.monitoring.samples.last().is_some_and(|last| now.abs_diff(last.at) < HOUR) {
+        if self.placement.pools().is_empty()
+            || self.monitoring.samples.last().is_some_and(|last| now.abs_diff(last.at) < HOUR)
+        {
             return None;
         }
         let usage: BTreeMap<_, _> = usage.filter(|(osd, _)| !self.is_removed(*osd)).collect();
@@ -31,7 +33,8 @@ impl ClusterState {
                 total: sum.total.saturating_add(osd.total),
             })
         };
-        let of_pool = |pool| (pool, sum(self.pgs.of_pool(pool).flat_map(|config| &config.members).collect()));
+        let of_pool =
+            |pool| (pool, sum(self.placement.pgs().of_pool(pool).flat_map(|config| &config.members).collect()));
         Some(CapacitySample {
             at: now,
             cluster: sum(usage.keys().collect()),

@@ -1,5 +1,5 @@
 //! What the newest backup of the metadata needs, and the volumes that it knows and can no longer restore. The disks tell
-//! a restore where a volume has moved (restore/moves.rs), but they hold no keys, and do not describe pools.
+//! a restore where a volume has moved (volumes/restore/moves.rs), but they hold no keys, and do not describe pools.
 
 use crate::state::ClusterState;
 use ashlar_types::tagged::is_default;
@@ -20,8 +20,8 @@ impl ClusterState {
     /// What a backup of this state covers.
     pub(crate) fn present_coverage(&self) -> Coverage {
         let volumes = self.keys_to_create().next().unwrap_or(VolumeId(self.next.volume));
-        let in_use = self.master_keys().find(|master| self.census.keys.count(master.version) > 0);
-        let master_key = in_use.or(self.master_keys.newest()).map_or(0, |master| master.version);
+        let in_use = self.master_keys().find(|master| self.volumes.census().keys.count(master.version) > 0);
+        let master_key = in_use.map(|master| master.version).or(self.keys.newest_version()).unwrap_or(0);
         Coverage { volumes, pools: PoolId(self.next.pool), master_key }
     }
 
@@ -33,7 +33,7 @@ impl ClusterState {
     /// It visits only the volumes that are newer than the backup.
     pub(crate) fn uncovered_volumes(&self) -> impl Iterator<Item = &Name> {
         self.coverage.into_iter().flat_map(move |Coverage { volumes, pools, .. }| {
-            let newer = self.volumes.range(volumes..);
+            let newer = self.volumes.table().range(volumes..);
             let moved = newer.filter(move |it| {
                 it.stable_id.first_backing() < volumes && self.is_listed(it) && !self.backing_of(it).floor.closed
             });

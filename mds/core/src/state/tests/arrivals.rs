@@ -111,7 +111,10 @@ fn a_move_that_is_given_up_leaves_nothing_but_a_pool_to_wipe() {
         assert!(refusal(cluster.ask(ControlRequest::PoolDelete { name: name("q") })).contains("migrating a volume"));
         cluster.ask(end).expect("given up");
         cluster.pass_all_barriers();
-        assert_eq!((cluster.jobs(), cluster.state.backings().len(), cluster.state.layers.len()), (vec![], 1, 3));
+        assert_eq!(
+            (cluster.jobs(), cluster.state.backings().len(), cluster.state.volumes.layers().len()),
+            (vec![], 1, 3)
+        );
         assert_eq!(cluster.state.formers(VolumeId(1)).collect::<Vec<_>>(), [(VolumeId(2), PoolId(2))]);
     }
 }
@@ -141,7 +144,7 @@ fn snapshots_that_outpace_the_copy_are_reported_and_do_not_pile_up() {
         cluster.do_merges();
     }
     assert!(cluster.jobs()[0].trouble.as_ref().is_some_and(|text| text.contains("as fast as they are copied")));
-    assert!(cluster.state.layers.len() < 20, "{}", cluster.state.layers.len());
+    assert!(cluster.state.volumes.layers().len() < 20, "{}", cluster.state.volumes.layers().len());
 }
 
 #[test]

@@ -171,7 +171,7 @@ fn a_purged_volume_takes_its_snapshots_and_layers_along() {
     assert!(matches!(cluster.ask(purge()), Err(ControlError::NotFound { .. })));
     assert!(cluster.restore(id, None).is_err(), "too late");
     cluster.pass_barriers();
-    assert!(cluster.state.layers.is_empty() && cluster.state.backings().is_empty());
+    assert!(cluster.state.volumes.layers().is_empty() && cluster.state.backings().is_empty());
 }
 
 #[test]

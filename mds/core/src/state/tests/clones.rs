@@ -67,12 +67,16 @@ impl Cluster {
     }
 
     pub(super) fn assert_nothing_left(&self) {
-        assert!(self.state.backings().is_empty() && self.state.layers.is_empty(), "{:?}", self.state.volumes);
-        assert!(self.state.volume_names.is_empty() && self.state.barriers.is_empty());
+        assert!(
+            self.state.backings().is_empty() && self.state.volumes.layers().is_empty(),
+            "{:?}",
+            self.state.volumes.table()
+        );
+        assert!(self.state.volumes.names().is_empty() && self.state.volumes.barriers().is_empty());
     }
 
     pub(super) fn layer_ids(&self) -> Vec<u64> {
-        self.state.layers.keys().map(|id| id.0).collect()
+        self.state.volumes.layers().keys().map(|id| id.0).collect()
     }
 }
 
@@ -182,7 +186,10 @@ fn many_clones_are_made_at_once_in_the_order_of_their_names_or_none() {
     assert_eq!(refused, "a request can create 1 to 1000 clones, not 1001");
     let nowhere = cluster.clone_into("v@s", &["b"], Some("none"));
     assert!(matches!(nowhere, Err(ControlError::NotFound { what, .. }) if what == "pool"));
-    assert_eq!((before.volumes, before.layers), (cluster.state.volumes.clone(), cluster.state.layers.clone()));
+    assert_eq!(
+        (before.volumes.table(), before.volumes.layers()),
+        (cluster.state.volumes.table(), cluster.state.volumes.layers())
+    );
     assert_eq!(before.next, cluster.state.next, "S3: a refusal leaves no trace");
     cluster.clone_into("v@s", &many[..1000], None).expect("cloned");
 }
@@ -297,7 +304,7 @@ fn what_a_clone_stands_on_stays_until_its_own_barrier_has_passed() {
     cluster.pass_all_barriers();
     cluster.delete_all_of("c").expect("nobody has it");
     assert!(cluster.base_grant(VolumeId(1), 1).is_ok());
-    assert!(cluster.state.layers.contains_key(&LayerId(1)));
+    assert!(cluster.state.volumes.layers().contains_key(&LayerId(1)));
     cluster.pass_barriers();
     assert!(cluster.base_grant(VolumeId(1), 1).is_err(), "then it is being dropped");
 }
@@ -314,11 +321,14 @@ fn clones_on_several_layers_give_them_up_one_by_one() {
     let revision = cluster.base_grant(VolumeId(1), 1).expect("a stands there").stack_revision;
     cluster.delete_all_of("c").expect("nobody has it");
     cluster.pass_all_barriers();
-    assert!(!cluster.state.layers.contains_key(&LayerId(2)) && cluster.state.layers.contains_key(&LayerId(1)));
+    assert!(
+        !cluster.state.volumes.layers().contains_key(&LayerId(2))
+            && cluster.state.volumes.layers().contains_key(&LayerId(1))
+    );
     let now = cluster.base_grant(VolumeId(1), 1).expect("a stands there").stack_revision;
     assert_eq!(now, revision, "whose stack is the same need not ask again");
     for last in ["a", "b"] {
-        assert!(cluster.state.layers.contains_key(&LayerId(1)));
+        assert!(cluster.state.volumes.layers().contains_key(&LayerId(1)));
         cluster.delete_all_of(last).expect("nobody has it");
         cluster.pass_all_barriers();
     }

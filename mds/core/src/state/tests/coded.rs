@@ -23,7 +23,7 @@ impl Cluster {
     }
 
     fn indexes(&self) -> std::ops::Range<u32> {
-        0..self.state.pgs.len() as u32
+        0..self.state.placement.pgs().len() as u32
     }
 }
 
@@ -148,7 +148,7 @@ fn shards_that_are_needed_are_given_up_only_by_who_accepts_the_loss() {
     let text = refusal(cluster.abandon(2, false));
     assert!(text.contains("--accept-data-loss") && text.contains("100 % of every volume"), "{text}");
     cluster.abandon(2, true).expect("accepted");
-    assert_eq!(cluster.state.salvaged_pgs().len(), cluster.state.pgs.len());
+    assert_eq!(cluster.state.salvaged_pgs().len(), cluster.state.placement.pgs().len());
     let config = cluster.pg(0);
     assert_eq!((config.joining().collect::<Vec<_>>(), config.in_sync), (vec![OsdId(1)], vec![OsdId(3)]));
 }

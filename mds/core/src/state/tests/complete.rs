@@ -9,7 +9,7 @@ const PROMISED: u32 = 2;
 
 impl Cluster {
     pub(super) fn set_min_size(&mut self, min_size: u8) {
-        let name = self.state.pools[&PoolId(1)].value.info.name.clone();
+        let name = self.state.placement.pools()[&PoolId(1)].value.info.name.clone();
         let request =
             ControlRequest::PoolSetCopies { name, replicas: None, min_size: Some(min_size), failure_domain: None };
         self.ask(request).expect("it is allowed");
@@ -30,8 +30,11 @@ impl Cluster {
     fn offer(&mut self, osd: u32, promised: u32, has_undecided: bool) -> Option<u32> {
         let copy =
             |pg: &Revised<PgConfig>| OfferedCopy::new(pg.value.pg, pg.value.epoch, Epoch(promised), has_undecided);
-        let offer =
-            CopyOffer::new(OsdId(osd), self.state.boot_of(OsdId(osd)), self.state.pgs.values().map(copy).collect());
+        let offer = CopyOffer::new(
+            OsdId(osd),
+            self.state.boot_of(OsdId(osd)),
+            self.state.placement.pgs().values().map(copy).collect(),
+        );
         self.ask(ControlRequest::CopyOffer(Box::new(offer))).expect("never refused");
         self.pg(0).primary.map(|osd| osd.0)
     }
@@ -56,7 +59,7 @@ fn the_member_that_left_last_is_elected_and_the_one_before_it_is_not() {
     assert!(refusal(cluster.abandon(3, false)).contains("osd.2 has their acknowledged writes too"));
     assert_eq!(cluster.offer(1, 1, false), None);
     assert_eq!(cluster.offer(2, PROMISED, true), Some(2));
-    assert!(cluster.state.barriers.is_empty(), "it has missed none");
+    assert!(cluster.state.volumes.barriers().is_empty(), "it has missed none");
     assert!(cluster.state.complete_members(cluster.pg(0).pg).eq([OsdId(3)]));
     cluster.abandon(3, false).expect("nothing is lost");
 }
@@ -90,7 +93,7 @@ fn a_member_that_has_missed_a_barrier_gets_it_again_unless_it_has_undecided_writ
     assert_eq!((busy.offer(2, PROMISED, true), busy.unavailable_without(3)), (None, 32));
     assert!(refusal(busy.abandon(3, false)).contains("osd.2, which has every acknowledged write"));
     assert_eq!(cluster.offer(2, PROMISED, false), Some(2));
-    assert_eq!(cluster.state.barriers.len(), 1);
+    assert_eq!(cluster.state.volumes.barriers().len(), 1);
 }
 
 #[test]
@@ -102,17 +105,17 @@ fn an_elected_member_learns_of_the_volumes_that_were_deleted_meanwhile() {
     });
     assert_eq!(cluster.offer(2, PROMISED, false), Some(2));
     cluster.raise_floor_of("other");
-    let gone: Vec<_> = cluster.state.barriers.values().flat_map(|barrier| barrier.gone.ranges()).collect();
+    let gone: Vec<_> = cluster.state.volumes.barriers().values().flat_map(|barrier| barrier.gone.ranges()).collect();
     assert_eq!(gone, [(VolumeId(1), VolumeId(1))], "also in the barrier that replaces the first");
 }
 
 #[test]
 fn a_late_report_of_the_former_primary_passes_no_barrier_for_the_new_one() {
     let mut cluster = Cluster::after_outage(|cluster| cluster.raise_floor_of("v"));
-    let old = cluster.state.barriers.values().next().expect("it is pending").clone();
+    let old = cluster.state.volumes.barriers().values().next().expect("it is pending").clone();
     assert_eq!(cluster.offer(2, PROMISED, true), Some(2));
     cluster.ask(ControlRequest::BarrierPassed { barrier: old.id, pgs: old.pgs }).expect("never refused");
-    assert_eq!(cluster.state.barriers.len(), 1);
+    assert_eq!(cluster.state.volumes.barriers().len(), 1);
 }
 
 #[test]

@@ -38,7 +38,7 @@ impl Cluster {
     fn least_drives(&self) -> Option<usize> {
         let drives = self.state.drives();
         let count = |members: &[OsdId]| BTreeSet::from_iter(members.iter().map(|osd| drives.cache_group(*osd))).len();
-        self.state.pgs.values().map(|pg| count(&pg.value.members)).min()
+        self.state.placement.pgs().values().map(|pg| count(&pg.value.members)).min()
     }
 }
 

@@ -76,7 +76,7 @@ fn existing_volumes_get_identities_with_level_6() {
         cluster.command(Command::EraBegin { id: era }).expect("never refused");
         cluster.volume("v", 1 << 20).expect("created");
         cluster.volume("w", 1 << 20).expect("created");
-        assert_eq!((cluster.state.seeds, cluster.show("v").expect("it exists").identity()), (None, None));
+        assert_eq!((*cluster.state.volumes.seeds(), cluster.show("v").expect("it exists").identity()), (None, None));
         cluster.ask(ControlRequest::LevelRaise { level: Level(6), force: false }).expect("raised");
         cluster
     };

@@ -20,7 +20,7 @@ impl Cluster {
     /// Primaries bring all members back that are up. Says how many.
     pub(super) fn join_all(&mut self) -> usize {
         let mut joined = 0;
-        for index in 0..self.state.pgs.len() as u32 {
+        for index in 0..self.state.placement.pgs().len() as u32 {
             while let Some(primary) = self.pg(index).primary {
                 let config = self.pg(index);
                 let Some(joiner) = config.joining().find(|osd| self.state.is_up(*osd)) else { break };
@@ -44,7 +44,7 @@ impl Cluster {
     }
 
     pub(super) fn copies_on(&self, osd: u32) -> usize {
-        self.state.pgs.values().filter(|pg| pg.value.is_member(OsdId(osd))).count()
+        self.state.placement.pgs().values().filter(|pg| pg.value.is_member(OsdId(osd))).count()
     }
 
     pub(super) fn plan(&self, suppose: Vec<Supposition>) -> MovePlan {
@@ -62,7 +62,8 @@ fn a_new_osd_gets_its_part_and_the_old_member_stays_until_the_new_one_is_in_sync
     cluster.ask(ControlRequest::OsdCreate { host: "host4".into() }).expect("created");
     cluster.register(4, 14).expect("registered");
     assert_eq!(cluster.begin_moves(), 4, "so many at a time");
-    let moving = cluster.state.pgs.values().find(|pg| pg.value.members.len() == 4).expect("has begun").value.clone();
+    let moving =
+        cluster.state.placement.pgs().values().find(|pg| pg.value.members.len() == 4).expect("has begun").value.clone();
     assert_eq!((moving.in_sync.len(), moving.epoch), (3, Epoch(2)), "all who have the data still count");
     let turnover = cluster.state.view_since(Revision(0)).turnovers[&moving.pg].clone();
     assert_eq!(turnover.since, BTreeMap::from([(OsdId(4), Epoch(2))]));
@@ -73,7 +74,7 @@ fn a_new_osd_gets_its_part_and_the_old_member_stays_until_the_new_one_is_in_sync
     assert!(moved.is_in_sync(OsdId(4)) && !moved.is_member(leaving));
     cluster.settle();
     assert_eq!([1, 2, 3, 4].map(|osd| cluster.copies_on(osd)), [24; 4]);
-    let led = |osd| cluster.state.pgs.values().filter(|pg| pg.value.members[0] == OsdId(osd)).count();
+    let led = |osd| cluster.state.placement.pgs().values().filter(|pg| pg.value.members[0] == OsdId(osd)).count();
     assert!((6..=10).contains(&led(4)), "it leads some of them: {}", led(4));
 }
 
@@ -103,7 +104,7 @@ fn what_was_on_a_lost_osd_is_made_anew_and_it_returns_with_nothing() {
     cluster.command(silent.clone()).expect("noted");
     assert!(cluster.settle() >= before);
     assert_eq!(cluster.copies_on(1), 0);
-    assert!(cluster.state.pgs.values().all(|pg| pg.value.in_sync.len() == 3));
+    assert!(cluster.state.placement.pgs().values().all(|pg| pg.value.in_sync.len() == 3));
     let layout = |cluster: &Cluster| cluster.state.view_since(Revision(0)).layout.expect("complete");
     assert_eq!(layout(&cluster).place(OsdId(1)).out, Some(Out::Silent));
     cluster.register(1, 21).expect("it is back");
@@ -111,7 +112,7 @@ fn what_was_on_a_lost_osd_is_made_anew_and_it_returns_with_nothing() {
     cluster.settle();
     assert!(cluster.copies_on(1).abs_diff(before) <= 1);
     let since = cluster.state.view_since(Revision(0)).turnovers;
-    let of_first = cluster.state.pgs.values().filter(|pg| pg.value.is_member(OsdId(1)));
+    let of_first = cluster.state.placement.pgs().values().filter(|pg| pg.value.is_member(OsdId(1)));
     assert!(of_first.into_iter().all(|pg| since[&pg.value.pg].since.contains_key(&OsdId(1))), "T2");
     cluster.command(silent).expect("ignored");
     assert_eq!(layout(&cluster).place(OsdId(1)).out, None, "of an older process");
@@ -155,11 +156,11 @@ fn a_pool_gets_more_copies_and_fewer() {
     assert!(cluster.ask(copies(Some(3), Some(3))).is_err(), "nothing could be written before they are there");
     cluster.ask(copies(Some(3), None)).expect("possible");
     cluster.settle();
-    assert!(cluster.state.pgs.values().all(|pg| pg.value.in_sync.len() == 3 && pg.value.min_size == 2));
+    assert!(cluster.state.placement.pgs().values().all(|pg| pg.value.in_sync.len() == 3 && pg.value.min_size == 2));
     let Ok(ControlReply::Pool(info)) = cluster.ask(copies(Some(2), None)) else { panic!("possible") };
     assert_eq!(info.min_size, 1);
     cluster.settle();
-    assert!(cluster.state.pgs.values().all(|pg| pg.value.members.len() == 2 && pg.value.min_size == 1));
+    assert!(cluster.state.placement.pgs().values().all(|pg| pg.value.members.len() == 2 && pg.value.min_size == 1));
 }
 
 #[test]
@@ -190,7 +191,7 @@ fn a_move_is_compare_and_set_on_the_epoch() {
 #[test]
 fn the_plan_of_a_change_to_a_pool_is_the_plan_after_that_change() {
     let mut cluster = Cluster::with_pool(4, 2);
-    let pool = cluster.state.pools[&PoolId(1)].value.info.name.clone();
+    let pool = cluster.state.placement.pools()[&PoolId(1)].value.info.name.clone();
     let plan_of = |change: &PlacementChange| {
         let request = ControlRequest::PoolPlan { name: pool.clone(), change: Box::new(change.clone()) };
         cluster.state.query(&request).expect("a read")
@@ -246,7 +247,7 @@ fn an_osd_is_emptied_though_another_member_is_lost_meanwhile() {
     cluster.command(Command::OsdSilent { osd: other, boot }).expect("noted");
     cluster.settle();
     let whole = |pg: &Revised<PgConfig>| pg.value.in_sync.len() == 3 && pg.value.members.len() == 3;
-    assert!(cluster.state.pgs.values().all(whole));
+    assert!(cluster.state.placement.pgs().values().all(whole));
     assert_eq!((cluster.copies_on(1), cluster.copies_on(other.0)), (0, 0));
 }
 
@@ -255,7 +256,8 @@ fn who_is_about_to_leave_may_stay_after_all() {
     let mut cluster = Cluster::with_pool(4, 3);
     cluster.say(1, OsdChange::Out(true)).expect("there");
     assert!(cluster.begin_moves() > 0);
-    let moving = cluster.state.pgs.values().find(|pg| pg.value.members.len() == 4).expect("has begun").value.clone();
+    let moving =
+        cluster.state.placement.pgs().values().find(|pg| pg.value.members.len() == 4).expect("has begun").value.clone();
     let [first, second] = moving.members[1..3] else { panic!("four members") };
     cluster.say(1, OsdChange::Out(false)).expect("there");
     let lost = if moving.members[0] == OsdId(1) { first } else { second };
@@ -264,7 +266,7 @@ fn who_is_about_to_leave_may_stay_after_all() {
     cluster.command(Command::OsdSilent { osd: lost, boot }).expect("noted");
     cluster.settle();
     assert!(cluster.pg(moving.pg.index).is_in_sync(OsdId(1)), "three are left, and it is one of them");
-    assert!(cluster.state.pgs.values().all(|pg| pg.value.in_sync.len() == 3));
+    assert!(cluster.state.placement.pgs().values().all(|pg| pg.value.in_sync.len() == 3));
 }
 
 /// OSDs 1 to 3 are of class `ssd`, 4 to 6 of class `hdd`.
@@ -311,6 +313,7 @@ fn a_pool_is_planned_again_if_an_osd_went_out_meanwhile() {
 fn pools_of_old_log_entries_are_placed_as_they_were() {
     let mut cluster = Cluster::with_pool(5, 3);
     cluster.pool("q", 2).expect("made");
-    let members: Vec<u8> = cluster.state.pgs.values().flat_map(|pg| &pg.value.members).map(|osd| osd.0 as u8).collect();
+    let members: Vec<u8> =
+        cluster.state.placement.pgs().values().flat_map(|pg| &pg.value.members).map(|osd| osd.0 as u8).collect();
     assert_eq!((members.len(), crc32c::crc32c(&members)), (448, 2_868_012_678));
 }

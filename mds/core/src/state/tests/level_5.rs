@@ -47,10 +47,13 @@ fn a_resync_rebuilds_from_nothing_and_never_drops_the_last_copy() {
     let mut cluster = cluster();
     let config = cluster.pg(0);
     assert_eq!(config.in_sync, [OsdId(3)]);
-    assert_eq!(cluster.state.places.turnovers[&config.pg].value.since, [(OsdId(2), config.epoch)].into());
-    let before = cluster.state.pgs.clone();
+    assert_eq!(cluster.state.placement.places().turnovers[&config.pg].value.since, [(OsdId(2), config.epoch)].into());
+    let before = cluster.state.placement.pgs().clone();
     let refusal = cluster.ask(ControlRequest::OsdResync { osd: OsdId(3), pg: None }).expect_err("it is the last");
-    assert!(refusal.to_string().contains("nothing was changed") && cluster.state.pgs == before, "{refusal}");
+    assert!(
+        refusal.to_string().contains("nothing was changed") && *cluster.state.placement.pgs() == before,
+        "{refusal}"
+    );
 }
 
 #[test]

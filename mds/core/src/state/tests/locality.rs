@@ -35,7 +35,7 @@ impl Cluster {
         for _ in 0..200 {
             let (mut used, mut blocks) = (BTreeMap::from([1, 2, 3, 4, 5].map(|osd| (OsdId(osd), 0))), BTreeMap::new());
             used.insert(OsdId(1), more);
-            for volume in self.state.volumes.values() {
+            for volume in self.state.volumes.table().values() {
                 let pgs = self.pgs_of(volume.name.as_str());
                 blocks.insert(self.state.backing_of(volume).top, 3 * volume.size / 4096);
                 for osd in pgs.iter().flat_map(|pg| &pg.members) {
@@ -54,7 +54,7 @@ impl Cluster {
             self.command(Command::PgsMove { moves }).expect("never refused");
             self.command(Command::PrimariesFollow { pgs }).expect("never refused");
             self.join_all();
-            assert!(self.state.pgs.values().all(|pg| pg.value.in_sync.len() == 3));
+            assert!(self.state.placement.pgs().values().all(|pg| pg.value.in_sync.len() == 3));
         }
         panic!("moves have no end");
     }
@@ -140,7 +140,7 @@ fn failure_domains_win() {
     }
     assert!(cluster.follow(0) > 0);
     assert_eq!([1, 2, 3, 4].map(|osd| cluster.local_primaries(&format!("v{osd}"), osd)), [2; 4]);
-    for pg in cluster.state.pgs.values() {
+    for pg in cluster.state.placement.pgs().values() {
         let racks: BTreeSet<u32> = pg.value.members.iter().map(|osd| osd.0.div_ceil(2)).collect();
         assert_eq!(racks.len(), 3, "{pg:?}");
     }

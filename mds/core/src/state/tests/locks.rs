@@ -105,10 +105,10 @@ fn a_schedule_does_not_expire_a_locked_snapshot() {
     let (run, volume) = (RunId { schedule, started_at: 0 }, cluster.v().id);
     cluster.ask(R::ScheduledCreate { run, name: name("s"), volumes: vec![volume], taken_at: 0 }).expect("taken");
     cluster.lock("v@s", Governance, 10).expect("locked");
-    let id = cluster.state.volumes[&volume].snapshots[&name("s")].id;
+    let id = cluster.state.volumes.table()[&volume].snapshots[&name("s")].id;
     for left in [1, 0] {
         cluster.ask(R::ScheduledExpire { schedule, snapshots: vec![(volume, id)] }).expect("never refused");
-        assert_eq!(cluster.state.volumes[&volume].snapshots.len(), left);
+        assert_eq!(cluster.state.volumes.table()[&volume].snapshots.len(), left);
         let _ = cluster.ask(R::SnapshotUnlock { snapshot: disk("v@s") });
     }
 }

@@ -58,7 +58,7 @@ fn the_layer_of_a_deleted_snapshot_goes_into_the_one_above_and_then_out_of_the_s
     let [barrier] = &cluster.state.view_since(Revision(0)).barriers[..] else { panic!("one barrier is pending") };
     assert!(barrier.retire.contains(LayerId(1)) && !barrier.retire.contains(LayerId(2)));
     cluster.pass_barriers();
-    assert!(!cluster.state.layers.contains_key(&LayerId(1)));
+    assert!(!cluster.state.volumes.layers().contains_key(&LayerId(1)));
     cluster.ask(ControlRequest::MergeDone { merge: merge.id, pgs: merge.pgs }).expect("late, and no harm");
 }
 
@@ -82,7 +82,7 @@ fn snapshots_are_deleted_in_any_order() {
                 cluster.do_merges();
                 cluster.pass_barriers();
                 assert_eq!(cluster.layers(), [5]);
-                assert_eq!(cluster.state.layers.len(), 1);
+                assert_eq!(cluster.state.volumes.layers().len(), 1);
             }
         }
     }
@@ -139,7 +139,7 @@ fn what_is_given_up_is_not_merged() {
     cluster.ask(ControlRequest::VolumeDelete { name: name("v"), with_snapshots: true }).expect("free");
     assert_eq!(cluster.pairs(), []);
     cluster.pass_barriers();
-    assert!(cluster.show("v").is_err() && cluster.state.layers.is_empty());
+    assert!(cluster.show("v").is_err() && cluster.state.volumes.layers().is_empty());
 }
 
 #[test]
@@ -181,11 +181,14 @@ fn of_a_deleted_volume_that_clones_need_the_snapshots_below_are_merged() {
     assert_eq!(cluster.pairs(), [(1, 2)]);
     cluster.do_merges();
     cluster.pass_barriers();
-    assert!(!cluster.state.layers.contains_key(&LayerId(1)) && cluster.state.layers.contains_key(&LayerId(2)));
+    assert!(
+        !cluster.state.volumes.layers().contains_key(&LayerId(1))
+            && cluster.state.volumes.layers().contains_key(&LayerId(2))
+    );
     cluster.ask(ControlRequest::VolumeDelete { name: name("x"), with_snapshots: false }).expect("free");
     cluster.pass_barriers();
     cluster.pass_barriers();
-    assert!(cluster.state.layers.is_empty() && cluster.merges().is_empty());
+    assert!(cluster.state.volumes.layers().is_empty() && cluster.merges().is_empty());
 }
 
 #[test]

@@ -156,7 +156,8 @@ fn a_volume_that_has_migrated_is_wiped_in_each_pool_when_it_is_gone_from_there()
         let told: Vec<_> = wipes.iter().map(|wipe| (wipe.pool_name.as_str(), wipe.state, wipe.clones)).collect();
         assert_eq!(told, [("q", WipeState::Deleting, 0), ("p", old, 0)]);
         cluster.pass_all_barriers();
-        let asked: Vec<_> = cluster.state.wipes.wished().iter().map(|wipe| (wipe.volume, wipe.pool)).collect();
+        let asked: Vec<_> =
+            cluster.state.volumes.wipes().wished().iter().map(|wipe| (wipe.volume, wipe.pool)).collect();
         assert_eq!(asked, [(VolumeId(2), PoolId(2)), (VolumeId(1), PoolId(1))]);
     }
 }

@@ -7,10 +7,11 @@ use ashlar_types::control::{
 use ashlar_types::layout::{FailureDomain, MoveReason, OsdChange, PgMove, PoolSpec};
 use ashlar_types::records::{Condition, RecordsChange};
 use ashlar_types::scrub::{PgScrub, ScrubReport, ScrubTarget, ScrubWish};
-use ashlar_types::view::PgConfig;
+use ashlar_types::view::{Barrier, PgConfig};
 use ashlar_types::wipe::WipeReport;
 use ashlar_types::{
-    AttachmentId, BootId, DiskName, Epoch, Generation, JobId, LayerId, PgId, SessionId, StackRevision, WipeId,
+    AttachmentId, BootId, DiskName, Epoch, Generation, JobId, LayerId, Name, OsdId, PgId, PoolId, SessionId,
+    SnapshotId, StackRevision, VolumeId, WipeId,
 };
 
 mod arrivals;
@@ -82,7 +83,7 @@ impl Cluster {
     fn lower_level(&mut self, level: Level) {
         self.state.level = level;
         for id in self.state.backings().keys().copied().collect::<Vec<_>>() {
-            self.state.backing_mut(id).span = None;
+            self.state.volumes.backing_mut(id).span = None;
         }
     }
 
@@ -119,10 +120,10 @@ impl Cluster {
         let mut view = before.view_since(Revision(0));
         view.apply(self.state.view_since(view.revision));
         assert_eq!(view, self.state.view_since(Revision(0)), "a difference leads to the whole");
-        for (pg, config) in before.pgs.iter().filter(|(pg, _)| !view.is_deleted(pg.pool)) {
-            assert!(self.state.pgs[pg].value.epoch >= config.value.epoch, "R2: epochs never fall");
+        for (pg, config) in before.placement.pgs().iter().filter(|(pg, _)| !view.is_deleted(pg.pool)) {
+            assert!(self.state.placement.pgs()[pg].value.epoch >= config.value.epoch, "R2: epochs never fall");
             let is_split = view.splits_of(*pg).any(|split| split.parent == *pg && split.epoch > config.value.epoch);
-            let epochs = self.state.pgs[pg].value.epoch.0 - config.value.epoch.0;
+            let epochs = self.state.placement.pgs()[pg].value.epoch.0 - config.value.epoch.0;
             assert!(if is_split { epochs == 2 } else { epochs <= 1 }, "one change, one epoch; H1: a split skips one");
         }
         result
@@ -169,7 +170,7 @@ impl Cluster {
     }
 
     fn pg(&self, index: u32) -> PgConfig {
-        self.state.pgs[&PgId { pool: PoolId(1), index }].value.clone()
+        self.state.placement.pgs()[&PgId { pool: PoolId(1), index }].value.clone()
     }
 
     fn change(&mut self, index: u32, from: OsdId, change: PgChange) -> Outcome {
@@ -222,7 +223,7 @@ fn min_size_is_one_less_than_the_copies_but_at_least_one() {
 fn a_new_pool_serves_at_once_and_shares_out_its_primaries() {
     let cluster = Cluster::with_pool(3, 3);
     let mut primaries = BTreeMap::new();
-    for pg in cluster.state.pgs.values().map(|p| &p.value) {
+    for pg in cluster.state.placement.pgs().values().map(|p| &p.value) {
         assert_eq!((pg.epoch, pg.in_sync.len(), pg.min_size), (Epoch(1), 3, 2));
         *primaries.entry(pg.primary.expect("all are up")).or_insert(0) += 1;
     }

@@ -47,7 +47,7 @@ fn a_volume_is_dependent_until_it_is_told_otherwise() {
         assert_eq!(cluster.show("v").expect("is there").disk_mode, mode);
     }
     assert!(
-        cluster.state.volumes.values().all(|volume| volume.mode.is_none()),
+        cluster.state.volumes.table().values().all(|volume| volume.mode.is_none()),
         "nothing is kept of those that are as all are"
     );
 }
@@ -246,7 +246,10 @@ fn its_older_snapshots_are_read_cloned_and_deleted() {
     assert_eq!(cluster.layers(), [6, 3, 2], "5 is the clone's");
     cluster.delete_all_of("v").expect("nobody has it");
     cluster.pass_all_barriers();
-    assert!(cluster.state.volumes.values().all(|volume| volume.mode.is_none()), "M1: hidden it is no disk any more");
+    assert!(
+        cluster.state.volumes.table().values().all(|volume| volume.mode.is_none()),
+        "M1: hidden it is no disk any more"
+    );
     assert_eq!(cluster.show("c").expect("is there").disk_mode, Dependent);
     cluster.delete_all_of("c").expect("nobody has it");
     cluster.pass_all_barriers();
@@ -266,7 +269,7 @@ fn it_keeps_its_mode_in_the_bin_and_nothing_is_left_when_it_is_purged() {
     cluster.ask(ControlRequest::BinPurge { volume: id }).expect("in the bin");
     cluster.pass_all_barriers();
     cluster.assert_nothing_left();
-    assert!(cluster.state.volumes.values().all(|volume| volume.mode.is_none()));
+    assert!(cluster.state.volumes.table().values().all(|volume| volume.mode.is_none()));
 }
 
 #[test]
@@ -377,7 +380,7 @@ fn what_fills_a_nonpersistent_clone_lies_below_what_goes() {
 #[test]
 fn a_volume_that_has_had_all_stacks_can_be_detached_but_not_attached() {
     let mut cluster = Cluster::with_nonpersistent();
-    cluster.state.backing_mut(VolumeId(1)).stack_revision = StackRevision(u32::MAX - 2);
+    cluster.state.volumes.backing_mut(VolumeId(1)).stack_revision = StackRevision(u32::MAX - 2);
     cluster.state.raise_floor(VolumeId(1), |_| {});
     cluster.pass_barriers();
     for revision in [u32::MAX - 1, u32::MAX] {

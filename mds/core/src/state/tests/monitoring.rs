@@ -43,7 +43,7 @@ fn mutes_are_bounded_and_expired_ones_make_room() {
     }
     assert!(matches!(cluster.ask(mute(MUTES_MAX, 10, 9)), Err(ControlError::Limit(_))));
     cluster.ask(mute(MUTES_MAX, 10, 10)).expect("the others have expired");
-    assert_eq!(cluster.state.monitoring().mutes.len(), 1);
+    assert_eq!(cluster.state.monitoring().mutes_at(0).count(), 1);
 }
 
 #[test]

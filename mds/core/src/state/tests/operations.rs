@@ -13,7 +13,7 @@ fn stop(cluster: &mut Cluster, osd: u32) {
 }
 
 fn led_by(cluster: &Cluster, osd: u32) -> usize {
-    cluster.state.pgs.values().filter(|pg| pg.value.primary == Some(OsdId(osd))).count()
+    cluster.state.placement.pgs().values().filter(|pg| pg.value.primary == Some(OsdId(osd))).count()
 }
 
 #[test]
@@ -23,7 +23,7 @@ fn primaries_leave_a_host_in_maintenance_and_return_afterwards() {
     assert!(before > 0);
     cluster.ask(enter(1)).expect("two replicas stay");
     assert_eq!((led_by(&cluster, 1), cluster.state.out_of_place().count()), (0, 0));
-    assert!(cluster.state.pgs.values().all(|pg| pg.value.in_sync.len() == 3));
+    assert!(cluster.state.placement.pgs().values().all(|pg| pg.value.in_sync.len() == 3));
     cluster.ask(R::MaintenanceExit { host: "host1".into() }).expect("ended");
     cluster.command(Command::Rebalance { pgs: cluster.state.out_of_place().collect() }).expect("moved");
     assert_eq!(led_by(&cluster, 1), before);

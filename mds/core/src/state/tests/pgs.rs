@@ -138,7 +138,7 @@ fn a_replaced_process_never_comes_back() {
     cluster.command(Command::OsdDown { osd: OsdId(1), boot: BootId(11) }).expect("ignored");
     let stopping = ControlRequest::OsdStopping { osd: OsdId(1), boot: BootId(11) };
     assert!(cluster.ask(stopping).is_err());
-    assert_eq!(cluster.state.pgs, state.pgs);
+    assert_eq!(cluster.state.placement.pgs(), state.placement.pgs());
     assert!(cluster.state.is_up(OsdId(1)));
 }
 
@@ -170,9 +170,9 @@ fn a_process_that_stopped_is_not_taken_for_up() {
 fn epochs_that_are_used_up_end_in_a_refusal() {
     let mut cluster = Cluster::with_pool(1, 1);
     let pg = cluster.pg(0).pg;
-    let mut worn = cluster.state.pgs[&pg].clone();
+    let mut worn = cluster.state.placement.pgs()[&pg].clone();
     worn.value.epoch = Epoch(Epoch::MAX.0 - 1);
-    cluster.state.pgs.insert(pg, worn);
+    cluster.state.placement.insert_pg(worn);
     assert!(refusal(cluster.change(0, OsdId(1), PgChange::NextEpoch)).contains("used up"));
     cluster.down(1);
     cluster.register(1, 50).expect("nothing panics");

@@ -9,7 +9,7 @@ impl Cluster {
     }
 
     fn led_by(&self, osd: u32) -> usize {
-        self.state.pgs.values().filter(|pg| pg.value.primary == Some(OsdId(osd))).count()
+        self.state.placement.pgs().values().filter(|pg| pg.value.primary == Some(OsdId(osd))).count()
     }
 
     fn move_job(&self) -> MoveJob {
@@ -30,13 +30,13 @@ impl Cluster {
 #[test]
 fn faults_move_primaries_and_never_cost_a_copy() {
     let mut cluster = Cluster::with_pool(3, 3);
-    let all = cluster.state.pgs.len();
+    let all = cluster.state.placement.pgs().len();
     cluster.report(1, Fault::CutFrom(OsdId(2)));
     assert_eq!((cluster.led_by(3), cluster.state.out_of_place().count()), (all, 0));
     cluster.report(3, Fault::Slow);
     assert_eq!(cluster.led_by(3), all, "slow is better than cut off");
     (1..=3).for_each(|osd| cluster.report(osd, Fault::CutFromGateway));
-    assert!(cluster.state.pgs.values().all(|pg| pg.value.in_sync.len() == 3 && pg.value.primary.is_some()));
+    assert!(cluster.state.placement.pgs().values().all(|pg| pg.value.in_sync.len() == 3 && pg.value.primary.is_some()));
     let faults = cluster.state.faults().keys().copied().collect();
     cluster.command(Command::FaultsOver { faults }).expect("never refused");
     assert!(cluster.led_by(3) == all && cluster.state.out_of_place().count() > 0, "they go back later");
@@ -131,8 +131,10 @@ fn the_last_copy_is_given_up_only_knowingly_and_for_the_next_newest() {
     assert!(refusal(cluster.abandon(3, true)).contains("osd.2 has the newest other copy"));
     cluster.register(2, 22).expect("back");
     cluster.abandon(3, true).expect("accepted");
-    assert!(cluster.state.pgs.values().all(|pg| pg.value.members == [OsdId(2)] && pg.value.primary.is_some()));
-    assert_eq!(cluster.state.barriers.len(), 1);
+    assert!(
+        cluster.state.placement.pgs().values().all(|pg| pg.value.members == [OsdId(2)] && pg.value.primary.is_some())
+    );
+    assert_eq!(cluster.state.volumes.barriers().len(), 1);
     cluster.settle();
     assert_eq!(cluster.pg(0).in_sync.len(), 2);
 }
@@ -153,7 +155,7 @@ fn two_lost_osds_that_would_inherit_from_each_other_are_removed_when_both_were_g
     assert!(cluster.pg(0).in_sync == [OsdId(1)] && cluster.pg(0).is_member(OsdId(2)), "osd.2 may only be switched off");
     cluster.abandon(2, true).expect("accepted");
     cluster.abandon(1, true).expect("accepted");
-    assert!(cluster.state.pgs.values().all(|pg| pg.value.primary == Some(OsdId(3))));
+    assert!(cluster.state.placement.pgs().values().all(|pg| pg.value.primary == Some(OsdId(3))));
 }
 
 #[test]
@@ -170,7 +172,7 @@ fn an_heir_is_told_of_all_layers_that_went_while_it_was_away() {
     cluster.register(2, 22).expect("back");
     cluster.abandon(3, true).expect("accepted");
     let retired = |cluster: &Cluster| {
-        let is_retired = |id: &u64| cluster.state.barriers.values().any(|b| b.retire.contains(LayerId(*id)));
+        let is_retired = |id: &u64| cluster.state.volumes.barriers().values().any(|b| b.retire.contains(LayerId(*id)));
         (1..=5).filter(is_retired).collect::<Vec<_>>()
     };
     assert_eq!(retired(&cluster), [1, 4]);

@@ -22,19 +22,19 @@ impl Cluster {
     }
 
     fn copies(&mut self, replicas: Option<u8>, min_size: Option<u8>) -> Outcome {
-        let name = self.state.pools[&POOL].value.info.name.clone();
+        let name = self.state.placement.pools()[&POOL].value.info.name.clone();
         self.ask(ControlRequest::PoolSetCopies { name, replicas, min_size, failure_domain: None })
     }
 
     /// The pool's replicas and `min_size`, and the different values of `min_size` in its PGs.
     fn sizes(&self) -> (u8, u8, Vec<u8>) {
-        let info = &self.state.pools[&POOL].value.info;
-        let of_pgs: BTreeSet<u8> = self.state.pgs.of_pool(POOL).map(|config| config.min_size).collect();
+        let info = &self.state.placement.pools()[&POOL].value.info;
+        let of_pgs: BTreeSet<u8> = self.state.placement.pgs().of_pool(POOL).map(|config| config.min_size).collect();
         (info.replicas, info.min_size, of_pgs.into_iter().collect())
     }
 
     fn takes_writes(&self) -> bool {
-        self.state.pgs.values().all(|pg| pg.value.in_sync.len() >= pg.value.min_size.into())
+        self.state.placement.pgs().values().all(|pg| pg.value.in_sync.len() >= pg.value.min_size.into())
     }
 
     fn start_osd_at(&mut self, ip: &str) {
@@ -83,7 +83,7 @@ fn a_min_size_that_was_set_stays_until_it_is_made_automatic() {
 fn cancelling_a_change_of_replicas_does_not_fix_min_size() {
     let mut cluster = Cluster::with_pool(3, 1);
     cluster.copies(Some(3), None).unwrap();
-    let job = *cluster.state.recovery.jobs.keys().next().unwrap();
+    let job = *cluster.state.placement.recovery().jobs.keys().next().unwrap();
     cluster.ask(ControlRequest::JobCancel { job }).unwrap();
     assert_eq!(cluster.sizes(), (1, 1, vec![1]));
     cluster.copies(Some(3), None).unwrap();

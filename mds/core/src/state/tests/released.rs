@@ -168,7 +168,7 @@ fn state_with_migration() -> ClusterState {
 fn state_with_salvaged_pg() -> ClusterState {
     let mut cluster = cluster_with_osds(3);
     replay(&mut cluster, coded_commands());
-    let pg = *cluster.state.pgs.keys().nth(5).expect("it has 32");
+    let pg = *cluster.state.placement.pgs().keys().nth(5).expect("it has 32");
     cluster.state.set_salvaged(pg, true);
     cluster.state
 }

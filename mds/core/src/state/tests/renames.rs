@@ -53,5 +53,5 @@ fn volumes_and_jobs_follow_a_renamed_pool() {
     cluster.pool("p", 1).expect("the name is free");
     assert!(matches!(cluster.ask(R::PoolRename { name: name("p"), to: name("q") }), Err(E::Exists { .. })));
     cluster.ask(R::JobCancel { job: JobId(1) }).expect("cancelled");
-    assert!(cluster.state.pools.values().map(|pool| pool.value.info.replicas).eq([2, 1]));
+    assert!(cluster.state.placement.pools().values().map(|pool| pool.value.info.replicas).eq([2, 1]));
 }

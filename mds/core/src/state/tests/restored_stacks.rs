@@ -74,7 +74,7 @@ fn volumes_survive_although_every_layer_of_the_backup_has_expired() {
         let before = ["v", "w"].map(|volume| site.show(volume).layers);
         assert_eq!(site.restore(&backup), [Finding::Rebuilt(name("v")), Finding::Rebuilt(name("w"))]);
         assert_eq!(["v", "w"].map(|volume| site.show(volume).layers), before);
-        let snapshots = site.cluster.state.volumes.values().flat_map(|volume| volume.snapshots.keys());
+        let snapshots = site.cluster.state.volumes.table().values().flat_map(|volume| volume.snapshots.keys());
         assert_eq!(snapshots.collect::<Vec<_>>(), [&name("kept")]);
         site.settle();
         assert_eq!(site.show("v").layers, before[0][..1]);
@@ -169,7 +169,7 @@ fn stays_in_sync(first: impl FnOnce(&mut PgSurvey, ChunkId, ChunkId)) -> bool {
     site.copy.committed.clear();
     first(&mut site.copy, upper, lower);
     let (state, findings) = backup.restored(&[site.survey(1), second, third], 1_800_000_000).expect("restored");
-    let in_sync = [1, 2, 3].map(|osd| state.pgs[&pg].value.is_in_sync(OsdId(osd)));
+    let in_sync = [1, 2, 3].map(|osd| state.placement.pgs()[&pg].value.is_in_sync(OsdId(osd)));
     assert!(in_sync[1] && in_sync[2] && findings == [Finding::Rebuilt(name("v"))], "{in_sync:?} {findings:?}");
     in_sync[0]
 }
@@ -207,7 +207,7 @@ fn restore_during_a_merge(level: Level, is_in_backup: bool) -> Vec<Finding> {
     let (state, findings) = backup.restored(&[1, 2, 3].map(|osd| site.survey(osd)), 1_800_000_000).expect("restored");
     let merges: Vec<_> = state.view_since(Revision(0)).merges.iter().map(|merge| (merge.from, merge.into)).collect();
     assert_eq!(merges, [(lower.layer, upper.layer)]);
-    assert!(state.volumes[&VolumeId(1)].snapshots.values().all(|snapshot| snapshot.layer != lower.layer));
+    assert!(state.volumes.table()[&VolumeId(1)].snapshots.values().all(|snapshot| snapshot.layer != lower.layer));
     findings
 }
 

@@ -31,7 +31,7 @@ fn restore(osds: &[Held]) -> (Vec<u32>, Vec<Finding>) {
     };
     let surveys: Vec<Survey> = (1..).zip(osds).map(survey).collect();
     let (state, findings) = cluster.state.restored(&surveys, 1_800_000_000).expect("restored");
-    let config = &state.pgs[&pg].value;
+    let config = &state.placement.pgs()[&pg].value;
     assert!(osds.iter().all(|(promised, ..)| config.epoch.0 > *promised), "X1");
     let mut in_sync: Vec<u32> = config.in_sync.iter().map(|osd| osd.0).collect();
     in_sync.sort_unstable();
@@ -111,7 +111,7 @@ fn restore_amid_a_split(promised: &[u32]) -> (ClusterState, [PgId; 2]) {
 #[test]
 fn whole_copies_that_have_yet_to_split_stay_in_sync_in_both_halves() {
     let (state, halves) = restore_amid_a_split(&[14, 14]);
-    assert_eq!(halves.map(|pg| state.pgs[&pg].value.in_sync.len()), [3, 3]);
+    assert_eq!(halves.map(|pg| state.placement.pgs()[&pg].value.in_sync.len()), [3, 3]);
 }
 
 #[test]

@@ -47,9 +47,9 @@ impl Cluster {
 fn a_scrub_is_wished_for_all_or_a_pool_or_an_osd_or_some_pgs() {
     let mut cluster = Cluster::with_pool(4, 3);
     cluster.pool("q", 1).expect("made");
-    let all = cluster.state.pgs.len();
+    let all = cluster.state.placement.pgs().len();
     let of = |wanted: &dyn Fn(&PgConfig) -> bool, cluster: &Cluster| {
-        cluster.state.pgs.values().filter(|p| wanted(&p.value)).count()
+        cluster.state.placement.pgs().values().filter(|p| wanted(&p.value)).count()
     };
     assert_eq!(cluster.scrub(ScrubTarget::All, false), (1, all));
     let in_pool = of(&|c| c.pg.pool == PoolId(2), &cluster);
@@ -121,7 +121,7 @@ fn what_is_not_done_can_be_withdrawn() {
     cluster.scrubbed(1, true).expect("done");
     let cancelled = cluster.ask(ControlRequest::ScrubCancel { target: ScrubTarget::All });
     let Ok(ControlReply::Scrub { pgs, .. }) = cancelled else { panic!("{cancelled:?}") };
-    assert_eq!(pgs.len(), cluster.state.pgs.len() - 1);
+    assert_eq!(pgs.len(), cluster.state.placement.pgs().len() - 1);
     assert!(cluster.state.view_since(Revision(0)).scrubs.values().all(|s| s.wish.is_none()));
     assert_eq!(cluster.scrub_of(PG).done(), 1);
     let nothing = cluster.ask(ControlRequest::ScrubCancel { target: ScrubTarget::All });

@@ -59,11 +59,11 @@ fn stretched(osds: u32, copies: u8) -> Cluster {
 /// The different numbers of in-sync copies that PGs have in the zones a and b.
 fn spreads(cluster: &Cluster) -> Vec<[usize; 2]> {
     let spread = |config: &PgConfig| [1, 0].map(|rest| config.in_sync.iter().filter(|osd| osd.0 % 2 == rest).count());
-    cluster.state.pgs.of_pool(POOL).map(spread).collect::<BTreeSet<_>>().into_iter().collect()
+    cluster.state.placement.pgs().of_pool(POOL).map(spread).collect::<BTreeSet<_>>().into_iter().collect()
 }
 
 fn behind(cluster: &Cluster) -> Vec<&str> {
-    cluster.state.sites.pools[&POOL].behind.iter().map(String::as_str).collect()
+    cluster.state.placement.sites().pools[&POOL].behind.iter().map(String::as_str).collect()
 }
 
 #[test]
@@ -88,7 +88,7 @@ fn a_pool_changes_its_copies_per_site_and_returns_to_one_zone() {
     assert_eq!(spreads(&cluster), [[1, 1]]);
     change(&mut cluster, SiteChange::Unstretch { pool: name("p"), zone: Some(name("b")), replicas: Some(3) }).unwrap();
     settle(&mut cluster);
-    assert_eq!((spreads(&cluster), &cluster.state.sites.zones), (vec![[0, 3]], &None));
+    assert_eq!((spreads(&cluster), &cluster.state.placement.sites().zones), (vec![[0, 3]], &None));
     stretch(&mut cluster, None).unwrap();
     assert_eq!(behind(&cluster), ["a"]);
     settle(&mut cluster);
@@ -133,7 +133,8 @@ fn check_room(cluster: &Cluster, change: &SiteChange, reporting: &[u32], mib: u6
     let state = &cluster.state;
     let blocks_on = |osd: OsdId| {
         let layers = state.backings().values().map(|backing| {
-            let held = state.pgs.of_pool(backing.pool).filter(|config| config.is_member(osd)).count() as u64;
+            let held =
+                state.placement.pgs().of_pool(backing.pool).filter(|config| config.is_member(osd)).count() as u64;
             (backing.top, 96 * 256 * held / u64::from(state.pg_count(backing.pool)))
         });
         (osd, layers.collect())
@@ -223,9 +224,9 @@ fn a_site_that_is_behind_takes_over_no_pg_until_the_pool_is_unstretched() {
     let mut cluster = stretched(4, 1);
     [2, 1, 3].into_iter().for_each(|osd| cluster.down(osd));
     assert_eq!((spreads(&cluster), behind(&cluster)), (vec![[1, 0], [1, 1]], vec!["b"]));
-    assert!(cluster.state.pgs.of_pool(POOL).all(|config| config.primary.is_none()));
+    assert!(cluster.state.placement.pgs().of_pool(POOL).all(|config| config.primary.is_none()));
     change(&mut cluster, SiteChange::Unstretch { pool: name("p"), zone: None, replicas: None }).unwrap();
-    assert!(cluster.state.pgs.of_member(OsdId(4)).all(|config| config.primary == Some(OsdId(4))));
+    assert!(cluster.state.placement.pgs().of_member(OsdId(4)).all(|config| config.primary == Some(OsdId(4))));
 }
 
 #[test]
@@ -272,7 +273,8 @@ fn maintenance_is_refused_in_the_only_complete_site() {
 fn waiting_pgs_resume_with_the_last_copy_that_the_other_site_lacked() {
     let mut cluster = stretched(4, 1);
     let [a, b] = [1, 0].map(|rest| cluster.pg(0).members.into_iter().find(|osd| osd.0 % 2 == rest).unwrap());
-    let is_served = |cluster: &Cluster| cluster.state.pgs.of_pool(POOL).all(|config| config.primary.is_some());
+    let is_served =
+        |cluster: &Cluster| cluster.state.placement.pgs().of_pool(POOL).all(|config| config.primary.is_some());
     cluster.change(0, b, PgChange::Remove(b)).unwrap();
     cluster.down(4 - a.0);
     assert_eq!((behind(&cluster), is_served(&cluster)), (vec!["b"], false));

@@ -203,7 +203,7 @@ fn what_a_replaced_barrier_gave_up_goes_with_the_new_one() {
     let barrier = cluster.only_barrier();
     assert!((1..=5).all(|id| barrier.retire.contains(LayerId(id))) && barrier.floor.closed);
     cluster.pass_barriers();
-    assert!(cluster.state.layers.is_empty() && cluster.show("v").is_err());
+    assert!(cluster.state.volumes.layers().is_empty() && cluster.show("v").is_err());
 }
 
 #[test]
@@ -411,7 +411,7 @@ fn a_volume_with_snapshots_is_deleted_only_with_them_and_when_nobody_has_one() {
         assert!(refused.expect_err("too late").to_string().contains("being deleted"));
     }
     cluster.pass_barriers();
-    assert!(cluster.show("v").is_err() && cluster.state.layers.is_empty());
+    assert!(cluster.show("v").is_err() && cluster.state.volumes.layers().is_empty());
 }
 
 #[test]

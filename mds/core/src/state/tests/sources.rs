@@ -49,7 +49,10 @@ fn the_source_is_granted_until_the_job_has_ended_and_leaves_nothing_behind() {
     assert_eq!(grant(&cluster, base), Ok(ControlReply::Source(Box::new(source("old:1", "a")))), "Z4");
     cluster.pass_all_barriers();
     assert!(matches!(grant(&cluster, base), Err(ControlError::NotFound { .. })));
-    assert_eq!((cluster.v().origin, cluster.state.backings().len(), cluster.state.sources.len()), (None, 1, 0));
+    assert_eq!(
+        (cluster.v().origin, cluster.state.backings().len(), cluster.state.volumes.sources().len()),
+        (None, 1, 0)
+    );
 }
 
 #[test]
@@ -99,7 +102,7 @@ fn an_importing_volume_keeps_its_job_and_gets_no_dependents() {
     cluster.ask(R::BinPurge { volume: list[0].volume.first_backing() }).expect("purged");
     cluster.pass_all_barriers();
     cluster.assert_nothing_left();
-    assert!(cluster.state.sources.is_empty());
+    assert!(cluster.state.volumes.sources().is_empty());
 }
 
 #[test]

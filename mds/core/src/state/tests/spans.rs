@@ -18,7 +18,7 @@ impl Cluster {
     }
 
     fn awaited(&self) -> Vec<Vec<PgId>> {
-        self.state.barriers.values().map(|barrier| barrier.pgs.clone()).collect()
+        self.state.volumes.barriers().values().map(|barrier| barrier.pgs.clone()).collect()
     }
 
     fn pgs_of_first(&self, chunks: u32) -> Vec<PgId> {
@@ -39,7 +39,7 @@ fn a_small_volume_involves_only_its_own_pgs_until_it_is_deleted() {
     assert_eq!(cluster.awaited(), [cluster.pgs_of_first(2)]);
     cluster.pass_barriers();
     cluster.snapshot_delete("v", "s").expect("deleted");
-    assert!(cluster.state.merges.pending.values().map(|merge| &merge.pgs).eq([&cluster.pgs_of_first(2)]));
+    assert!(cluster.state.volumes.merges().pending.values().map(|merge| &merge.pgs).eq([&cluster.pgs_of_first(2)]));
     cluster.ask(ControlRequest::VolumeDelete { name: name("v"), with_snapshots: false }).expect("deleted");
     assert_eq!(cluster.awaited()[0].len(), 128);
 }
@@ -76,8 +76,11 @@ fn a_larger_size_is_granted_only_when_the_new_pgs_have_the_floor() {
     cluster.pass_barriers();
     for chunks in [40, 1000] {
         cluster.extend_to(chunks);
-        let expected =
-            if chunks == 40 { cluster.pgs_of_first(40) } else { cluster.state.pgs.keys().copied().collect() };
+        let expected = if chunks == 40 {
+            cluster.pgs_of_first(40)
+        } else {
+            cluster.state.placement.pgs().keys().copied().collect()
+        };
         assert_eq!(cluster.awaited(), [expected]);
         assert!(matches!(cluster.open("g", 1), Err(ControlError::Fencing { .. })));
         cluster.pass_barriers();
@@ -102,7 +105,7 @@ fn the_retired_ranges_of_a_pg_stay_few_although_it_hears_of_few_volumes() {
     let (pg, mut retired) = (cluster.pgs_of_first(1)[0], IdSet::default());
     let mut settle = |cluster: &mut Cluster| {
         cluster.do_merges();
-        let own = cluster.state.barriers.values().filter(|barrier| barrier.volume == VolumeId(1));
+        let own = cluster.state.volumes.barriers().values().filter(|barrier| barrier.volume == VolumeId(1));
         own.filter(|barrier| barrier.pgs.contains(&pg)).for_each(|barrier| retired.extend(&barrier.retire));
         cluster.pass_barriers();
     };
@@ -130,9 +133,9 @@ fn one_entry_takes_many_snapshots_and_one_passes_their_barriers() {
     let create = ControlRequest::ScheduledCreateEach { run, name: name("s"), volumes, taken_at: 6 };
     for _ in 0..2 {
         cluster.ask(create.clone()).expect("a volume that is gone is left out");
-        assert_eq!(cluster.state.barriers.keys().copied().collect::<Vec<_>>(), [1, 2]);
+        assert_eq!(cluster.state.volumes.barriers().keys().copied().collect::<Vec<_>>(), [1, 2]);
     }
-    let all: Vec<PgId> = cluster.state.pgs.keys().copied().collect();
+    let all: Vec<PgId> = cluster.state.placement.pgs().keys().copied().collect();
     let passed = |ids: &[u64], pgs: &[PgId]| {
         let barriers = Pass::group(ids.iter().map(|id| (*id, pgs.to_vec())));
         ControlRequest::Passed(Box::new(PassReport { barriers, merges: Vec::new() }))
@@ -141,7 +144,7 @@ fn one_entry_takes_many_snapshots_and_one_passes_their_barriers() {
     cluster.ask(passed(&[1, 2], &all.iter().copied().filter(|pg| *pg != late[0]).collect::<Vec<_>>())).expect("noted");
     assert_eq!(cluster.awaited(), [late.clone(), late.clone()]);
     cluster.ask(passed(&[2, 7], &late)).expect("noted");
-    assert_eq!(cluster.state.barriers.keys().copied().collect::<Vec<_>>(), [1]);
+    assert_eq!(cluster.state.volumes.barriers().keys().copied().collect::<Vec<_>>(), [1]);
 
     let stored = [create, passed(&[2, 7], &late)].map(|request| Command::Request(request).encode());
     let encoded = [

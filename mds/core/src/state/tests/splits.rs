@@ -12,7 +12,7 @@ fn pg(index: u32) -> PgId {
 
 impl Cluster {
     fn set_pgs(&mut self, pgs: Option<u32>) -> Outcome {
-        let name = self.state.pools[&POOL].value.info.name.clone();
+        let name = self.state.placement.pools()[&POOL].value.info.name.clone();
         self.ask(ControlRequest::PoolSetPgs { name, pgs })
     }
 
@@ -22,7 +22,7 @@ impl Cluster {
             let Some((pool, pgs)) = self.state.next_growth(&BTreeSet::new()) else { break };
             self.command(Command::PoolGrow { pool, pgs }).expect("never refused");
         }
-        self.state.pgs.len()
+        self.state.placement.pgs().len()
     }
 
     fn add_osd(&mut self, osd: u32) {
@@ -35,11 +35,12 @@ impl Cluster {
 fn a_pool_grows_with_its_osds_and_stays_within_three_percent() {
     let mut cluster = Cluster::with_pool(3, 3);
     assert_eq!(cluster.grow(100), 32);
-    let capacity = cluster.state.osds[&OsdId(1)].value.info.capacity;
+    let capacity = cluster.state.placement.osds()[&OsdId(1)].value.info.capacity;
     for osds in 4..=13 {
         let new =
             Supposition::Add { host: "new".into(), rack: String::new(), zone: String::new(), class: None, capacity };
-        let foretold = cluster.plan(vec![new]).grown.get(&POOL).map_or(cluster.state.pgs.len(), |pgs| *pgs as usize);
+        let foretold =
+            cluster.plan(vec![new]).grown.get(&POOL).map_or(cluster.state.placement.pgs().len(), |pgs| *pgs as usize);
         cluster.add_osd(osds);
         let pgs = cluster.grow(100);
         assert_eq!(pgs, foretold);
@@ -47,7 +48,7 @@ fn a_pool_grows_with_its_osds_and_stays_within_three_percent() {
         let most = (1..=osds).map(|osd| cluster.copies_on(osd)).max().expect("some");
         assert!(most * osds as usize * 100 <= pgs * 3 * 103, "{most} copies of {pgs} PGs on one of {osds}");
     }
-    assert_eq!(cluster.state.pgs.len(), 256);
+    assert_eq!(cluster.state.placement.pgs().len(), 256);
 }
 
 #[test]

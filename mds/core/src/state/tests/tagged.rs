@@ -71,7 +71,7 @@ fn golden_bytes_of_mirrors() {
         // Together, these states have every optional field.
         let is_rich =
             |mirror: &Mirror| mirror.wants_point || mirror.trouble.is_some() || mirror.resync == Some(Resync::Full);
-        states.extend(cluster.state.mirrors().any(is_rich).then(|| cluster.state.mirrors.clone()));
+        states.extend(cluster.state.mirrors().any(is_rich).then(|| cluster.state.volumes.mirrors().clone()));
     }
     let entries = commands.iter().map(Command::encode);
     let encoded: Vec<_> =
@@ -140,7 +140,7 @@ fn golden_bytes_of_locks_and_sources() {
     let mut cluster = Cluster::with_volume(1, 1);
     cluster.snapshot("v", "s").expect("taken");
     commands[..4].iter().for_each(|command| drop(cluster.command(command.clone()).expect("accepted")));
-    let stored = ashlar_types::tagged::encode(&(&cluster.state.locks, &cluster.state.sources));
+    let stored = ashlar_types::tagged::encode(&(&cluster.state.volumes.locks(), &cluster.state.volumes.sources()));
     let encoded = Vec::from_iter(commands.iter().map(Command::encode).chain([stored]).map(|bytes| hex(&bytes)));
     assert!(include_str!("../../../golden/locks-and-sources.hex").lines().eq(&encoded), "{}", encoded.join("\n"));
 }

@@ -63,7 +63,7 @@ fn the_default_bin_holds_no_reservation_and_no_promise() {
     cluster.keep_reserves();
     assert!(cluster.volume("w", 8 << 30).is_err());
     let id = cluster.put_in_bin("v", None).expect("deleted")[0].id;
-    assert!(cluster.state.reserves.chunks.is_empty());
+    assert!(cluster.state.volumes.reserves().chunks.is_empty());
     cluster.volume("w", 8 << 30).expect("it fits now");
     cluster.ask(ControlRequest::BinRestore { volume: id, name: None }).expect("restored");
     assert_eq!(cluster.show("v").expect("listed").provision, Provision::Lazy);
@@ -175,7 +175,7 @@ fn golden_bytes_of_the_new_commands() {
     cluster.lazy("w", 1 << 30).expect("made");
     cluster.keep_reserves();
     let id = cluster.put_in_bin("w", None).expect("deleted")[0].id;
-    let stored = ashlar_types::tagged::encode(&(&cluster.state.undo, cluster.state.volumes[&id].bin));
+    let stored = ashlar_types::tagged::encode(&(&cluster.state.volumes.undo(), cluster.state.volumes.table()[&id].bin));
     let encoded = Vec::from_iter(commands.iter().map(Command::encode).chain([stored]).map(|it| hex(&it)));
     assert!(include_str!("../../../golden/undo.hex").lines().eq(&encoded), "{}", encoded.join("\n"));
 }

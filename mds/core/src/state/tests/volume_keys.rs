@@ -216,7 +216,7 @@ fn a_full_list_drops_an_erasure_of_the_oldest_version_whatever_the_clock_said() 
     for first_id in (100..10_100).map(VolumeId) {
         let (name, state, peers) = (name("old"), ErasureState::Pending(1), Default::default());
         let erasure = Erasure { first_id, identity: None, name, at: u64::MAX, is_deleted: true, state, peers };
-        cluster.state.erasures.insert(erasure.stable_id(), erasure);
+        cluster.state.keys.insert_erasure(erasure);
     }
     cluster.delete_all_of("v").expect("deleted");
     cluster.pass_all_barriers();
@@ -271,7 +271,7 @@ fn stored_names_are_golden() {
     let master = serde_json::json!({
         "version": 1, "store": "File", "name": "key-1", "probe": [], "created_at": 0, "is_backed_up": false, "state": "Live",
     });
-    let masters = serde_json::to_value(&cluster.state.master_keys).expect("encodes");
+    let masters = serde_json::to_value(&cluster.state.keys.master_keys()).expect("encodes");
     assert_eq!(masters, serde_json::json!({"versions": [master], "rewrapped_at": null}));
 }
 

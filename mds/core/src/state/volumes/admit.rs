@@ -177,7 +177,7 @@ impl ClusterState {
 
     /// The lasting conditions come first, so that nobody waits for a job only to be refused afterwards.
     fn causes<'a>(&'a self, volume: &'a Volume) -> impl Iterator<Item = Cause<'a>> {
-        let own_job = self.jobs.of(volume.id()).map(|job| match job.kind {
+        let own_job = self.volumes.jobs.of(volume.id()).map(|job| match job.kind {
             JobKind::Zero => Cause::Job(Activity::Zeroing, job),
             JobKind::Flatten if self.stands_on_source(self.backing_of(volume)) => Cause::Job(Activity::Importing, job),
             JobKind::Flatten => Cause::Job(Activity::Flattening, job),

@@ -4,7 +4,7 @@
 use super::backing::Backing;
 use super::volume::Volume;
 use crate::state::ClusterState;
-use crate::state::keys::volume_keys::KeysByVersion;
+use crate::state::keys::volume_keys::{KeyRecord, KeysByVersion};
 use crate::state::volumes::fencing::attachment::AttachmentRecord;
 use ashlar_types::locality::Slice;
 use ashlar_types::tagged::is_default;
@@ -149,9 +149,32 @@ impl Census {
 }
 
 impl ClusterState {
+    /// Derives what is not stored.
+    pub(in crate::state) fn index_volumes(&mut self) {
+        self.volumes.names = self.listed_volumes().map(|volume| (volume.name.clone(), volume.stable_id)).collect();
+        self.volumes.census = self.recount();
+    }
+
+    /// Keeps the census in step, and returns the previous record.
+    pub(in crate::state) fn set_key(
+        &mut self,
+        volume: VolumeId,
+        key: Option<Box<KeyRecord>>,
+    ) -> Option<Box<KeyRecord>> {
+        let version = key.as_ref().map(|key| key.version());
+        let old = std::mem::replace(&mut self.backing_mut(volume).key, key);
+        if let Some(old) = &old {
+            self.volumes.census.keys.remove(old.version(), volume);
+        }
+        if let Some(version) = version {
+            self.volumes.census.keys.insert(version, volume);
+        }
+        old
+    }
+
     pub(in crate::state) fn recount(&self) -> Census {
         let mut census = Census::default();
-        for (backing, description, volume) in self.volumes.iter() {
+        for (backing, description, volume) in self.volumes.table.iter() {
             let (id, has_share) = (backing.id, description.qos.as_ref().is_some_and(|qos| !is_default(&qos.share)));
             census.add_backing(backing);
             backing.key.iter().for_each(|key| census.keys.insert(key.version(), id));
@@ -160,7 +183,7 @@ impl ClusterState {
             census.with_share.extend(has_share.then_some(id));
             volume.into_iter().for_each(|volume| census.add_volume(volume));
         }
-        for backing in self.layers.values().filter_map(|layer| self.backings().get(&layer.volume)) {
+        for backing in self.volumes.layers.values().filter_map(|layer| self.backings().get(&layer.volume)) {
             census.layers.add(backing.pool);
         }
         census

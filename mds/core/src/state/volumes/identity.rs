@@ -18,7 +18,8 @@ pub(in crate::state) struct Seeds {
 impl ClusterState {
     pub(in crate::state) fn reseed(&mut self, seed: u64) {
         if self.rules().has_identities() {
-            self.seeds = Some(Seeds { first: self.seeds.map_or(seed, |seeds| seeds.first), current: seed });
+            self.volumes.seeds =
+                Some(Seeds { first: self.volumes.seeds.map_or(seed, |seeds| seeds.first), current: seed });
         }
     }
 
@@ -30,11 +31,11 @@ impl ClusterState {
     }
 
     pub(super) fn new_identity(&self, id: VolumeId) -> Option<NonZeroU64> {
-        Some(derive(self.seeds?.current, StableId::of_first(id)))
+        Some(derive(self.volumes.seeds?.current, StableId::of_first(id)))
     }
 
     pub(in crate::state) fn identity_of(&self, volume: &Description) -> Option<VolumeIdentity> {
-        let identity = volume.identity.or_else(|| Some(derive(self.seeds?.first, volume.stable_id)))?;
+        let identity = volume.identity.or_else(|| Some(derive(self.volumes.seeds?.first, volume.stable_id)))?;
         Some(VolumeIdentity(identity.get()))
     }
 }

@@ -12,14 +12,15 @@ impl ClusterState {
         let in_pool = |volume: &&Volume| pool.is_none_or(|pool| self.backing_of(volume).pool == pool);
         let behind = (query.after.map_or(Unbounded, Excluded), Unbounded);
         let limit = query.limit.clamp(1, ListQuery::LIMIT_MAX) as usize;
-        let listed = self.volumes.range(behind).filter(in_pool).filter(|v| self.is_listed(v));
-        let attached = self.census.attached.range(behind).map(|id| &self.volumes[id]).filter(in_pool);
+        let listed = self.volumes.table.range(behind).filter(in_pool).filter(|v| self.is_listed(v));
+        let attached = self.volumes.census.attached.range(behind).map(|id| &self.volumes.table[id]).filter(in_pool);
         Ok(match query.kind {
             ListKind::Volumes => page(listed, limit, |volume| vec![self.volume_info(volume)], ControlReply::Volumes),
             ListKind::Snapshots => page(listed, limit, |volume| self.snapshot_infos(volume), ControlReply::Snapshots),
             ListKind::Attachments => page(attached, limit, |it| self.attachment_infos(it), ControlReply::Attachments),
             ListKind::Overwrites => {
-                let overwritten = self.census.overwritten.range(behind).map(|id| &self.volumes[id]).filter(in_pool);
+                let overwritten =
+                    self.volumes.census.overwritten.range(behind).map(|id| &self.volumes.table[id]).filter(in_pool);
                 page(overwritten, limit, |it| self.attachment_infos(it), ControlReply::Attachments)
             }
             other => return Err(invalid(format!("there is no list of {other:?}"))),

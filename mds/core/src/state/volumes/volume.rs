@@ -146,7 +146,7 @@ impl ClusterState {
     /// stand, the one that a non-persistent volume falls back to, and those that a move keeps. What no tip reaches is given up (L2); a tip that
     /// is not the top keeps its contents as they are.
     pub(super) fn tips(&self, id: VolumeId) -> impl Iterator<Item = LayerId> + '_ {
-        let (backing, volume) = (self.backing(id), self.volumes.get(&id));
+        let (backing, volume) = (self.backing(id), self.volumes.table.get(&id));
         let snapshots = volume.into_iter().flat_map(|volume| volume.snapshots.values()).map(|snapshot| snapshot.layer);
         let kept = backing.clones.keys().copied().chain(self.mode_base(id)).chain(backing.arriving_tips());
         snapshots.chain(kept).chain([backing.top])
@@ -184,12 +184,12 @@ impl ClusterState {
         if provision == Provision::Eager {
             self.set_eager(id, true);
         }
-        Ok(ControlReply::Volume(self.volume_info(&self.volumes[&id])))
+        Ok(ControlReply::Volume(self.volume_info(&self.volumes.table[&id])))
     }
 
     pub(super) fn check_new_name(&self, name: &Name) -> Result<(), ControlError> {
-        let Some(id) = self.volume_names.get(name) else { return Ok(()) };
-        let deleting = self.backing_of(self.volumes.by_stable_id(*id)).floor.closed;
+        let Some(id) = self.volumes.names.get(name) else { return Ok(()) };
+        let deleting = self.backing_of(self.volumes.table.by_stable_id(*id)).floor.closed;
         Err(exists(if deleting { "volume (being deleted)" } else { "volume" }, name))
     }
 
@@ -205,7 +205,7 @@ impl ClusterState {
                 "there are already {all} volumes{kept} and there is no room for {more} more: {most}"
             )));
         }
-        let in_pool = self.census.volumes.of(pool);
+        let in_pool = self.volumes.census.volumes.of(pool);
         let limit_of_pool = self.rules().volumes_per_pool_max();
         if in_pool + more > limit_of_pool {
             self.wait_for_purge(Some(pool))?;
@@ -219,7 +219,8 @@ impl ClusterState {
 
     /// For people who count fewer volumes in the list.
     fn kept_text(&self, wanted: impl Fn(&Backing) -> bool) -> String {
-        let unlisted = self.volumes.iter().filter(|(.., volume)| volume.is_none_or(|volume| !self.is_listed(volume)));
+        let unlisted =
+            self.volumes.table.iter().filter(|(.., volume)| volume.is_none_or(|volume| !self.is_listed(volume)));
         match unlisted.filter(|(backing, ..)| wanted(backing)).count() {
             0 => String::new(),
             kept => format!(", {kept} of them deleted and kept for their clones or in the bin,"),
@@ -230,8 +231,8 @@ impl ClusterState {
     pub(super) fn add_volume(&mut self, name: Name, size: u64, pool: PoolId, origin: Option<BaseLayer>) -> VolumeId {
         let id = self.add_backing(name.clone(), size, pool, origin);
         let volume = Volume::new(self.describe(self.backing(id)).clone(), id);
-        self.volume_names.insert(name, volume.stable_id);
-        self.volumes.insert_volume(volume);
+        self.volumes.names.insert(name, volume.stable_id);
+        self.volumes.table.insert_volume(volume);
         id
     }
 
@@ -250,8 +251,8 @@ impl ClusterState {
         let description = Description { identity: self.new_identity(id), ..Description::new(id, name, size) };
         let span = Span::new(size, self.pg_count(pool)).filter(|_| self.rules().has_spans());
         let backing = Backing { origin, span, ..Backing::new(id, User::Nobody(Box::new(description)), pool, key, top) };
-        self.census.add_backing(&backing);
-        self.volumes.insert_backing(backing);
+        self.volumes.census.add_backing(&backing);
+        self.volumes.table.insert_backing(backing);
         id
     }
 
@@ -261,9 +262,9 @@ impl ClusterState {
         self.forget_wipe_freed(id);
         self.set_qos(id, &Default::default());
         self.erase_key(id);
-        self.sources.remove(&id);
-        let backing = self.volumes.remove_backing(id);
-        self.census.remove_backing(&backing);
+        self.volumes.sources.remove(&id);
+        let backing = self.volumes.table.remove_backing(id);
+        self.volumes.census.remove_backing(&backing);
         self.begin_wipe(id);
         if let Some(origin) = backing.origin {
             self.clone_gone(id, origin);
@@ -272,18 +273,18 @@ impl ClusterState {
 
     /// Removes the volume that has this backing, if one has.
     pub(super) fn remove_volume(&mut self, id: VolumeId) {
-        let Some(volume) = self.volumes.get(&id) else { return };
+        let Some(volume) = self.volumes.table.get(&id) else { return };
         let stable_id = volume.stable_id;
         // The name of one in the bin may be another's by now.
         if self.is_listed(volume) {
-            self.volume_names.remove(&volume.name);
+            self.volumes.names.remove(&volume.name);
         }
         self.leave_bin(id);
-        self.volumes.remove_volume(stable_id);
+        self.volumes.table.remove_volume(stable_id);
     }
 
     pub(super) fn drop_snapshots_and_mode(&mut self, id: VolumeId) {
-        let Some(volume) = self.volumes.get_mut(&id) else { return };
+        let Some(volume) = self.volumes.table.get_mut(&id) else { return };
         volume.mode = None;
         let snapshots = std::mem::take(&mut volume.snapshots);
         self.leave_groups(id, snapshots.values());
@@ -377,7 +378,7 @@ impl ClusterState {
             self.check_promise(pool, more)?;
         }
         self.check_reserved_size(id, size)?;
-        let record = self.volumes.get_mut(&id).expect("looked up above");
+        let record = self.volumes.table.get_mut(&id).expect("looked up above");
         record.size = size;
         self.touch_owned(id);
         if more > 0 {
@@ -386,7 +387,7 @@ impl ClusterState {
             self.zero_from(id, before);
             self.mark_mirror_writable(id);
         }
-        let info = self.volume_info(&self.volumes[&id]);
+        let info = self.volume_info(&self.volumes.table[&id]);
         Ok(ControlReply::Volume(info))
     }
 
@@ -408,12 +409,12 @@ impl ClusterState {
                 let how = "can be shrunk only by the gateway that has it attached exclusively for writing";
                 return Err(wrong_state(format!("volume {name} {how}, and {gateway} does not")));
             }
-            self.volumes.get_mut(&id).expect("looked up above").size = size;
+            self.volumes.table.get_mut(&id).expect("looked up above").size = size;
             self.touch_owned(id);
             self.revise_reserve(id, false);
             self.zero_from(id, size);
         }
-        Ok(ControlReply::Volume(self.volume_info(&self.volumes[&id])))
+        Ok(ControlReply::Volume(self.volume_info(&self.volumes.table[&id])))
     }
 
     pub(in crate::state) fn volume_rename(&mut self, name: &Name, to: Name) -> Outcome {
@@ -423,11 +424,11 @@ impl ClusterState {
         self.check_free(volume)?;
         self.admit(volume, Operation::Rename)?;
         let (id, stable_id) = (volume.id(), volume.stable_id);
-        self.volume_names.remove(name);
-        self.volume_names.insert(to.clone(), stable_id);
+        self.volumes.names.remove(name);
+        self.volumes.names.insert(to.clone(), stable_id);
         self.volume_mut(id).name = to;
         self.touch_owned(id);
-        Ok(ControlReply::Volume(self.volume_info(&self.volumes[&id])))
+        Ok(ControlReply::Volume(self.volume_info(&self.volumes.table[&id])))
     }
 
     pub(in crate::state) fn volume_update(&mut self, name: &Name, changes: Vec<PropertyChange>) -> Outcome {
@@ -438,7 +439,7 @@ impl ClusterState {
         }
         self.volume_mut(id).properties = properties;
         self.publish_mirror_settings(id);
-        Ok(ControlReply::Volume(self.volume_info(&self.volumes[&id])))
+        Ok(ControlReply::Volume(self.volume_info(&self.volumes.table[&id])))
     }
 
     /// A guest would no longer find a partition table or file system that was written with the other sector size.
@@ -462,13 +463,13 @@ impl ClusterState {
         Ok(())
     }
 
-    pub(in crate::state) fn volume_mut(&mut self, id: VolumeId) -> &mut Volume {
-        self.volumes.get_mut(&id).expect("the caller looked it up")
+    pub(super) fn volume_mut(&mut self, id: VolumeId) -> &mut Volume {
+        self.volumes.table.get_mut(&id).expect("the caller looked it up")
     }
 
     pub(in crate::state) fn volume(&self, name: &Name) -> Result<&Volume, ControlError> {
-        let id = self.volume_names.get(name).ok_or_else(|| not_found("volume", name))?;
-        Ok(self.volumes.by_stable_id(*id))
+        let id = self.volumes.names.get(name).ok_or_else(|| not_found("volume", name))?;
+        Ok(self.volumes.table.by_stable_id(*id))
     }
 
     /// A volume that isn't being deleted.
@@ -490,12 +491,12 @@ impl ClusterState {
     }
 
     pub(in crate::state) fn listed_volume(&self, id: VolumeId) -> Option<&Volume> {
-        self.volumes.get(&id).filter(|volume| self.is_listed(volume))
+        self.volumes.table.get(&id).filter(|volume| self.is_listed(volume))
     }
 
     /// Those that people see.
     pub(in crate::state) fn listed_volumes(&self) -> impl Iterator<Item = &Volume> {
-        self.volumes.values().filter(|volume| self.is_listed(volume))
+        self.volumes.table.values().filter(|volume| self.is_listed(volume))
     }
 
     /// Deleted volumes that are kept for their clones.
@@ -511,7 +512,7 @@ impl ClusterState {
             (false, true) => VolumeState::Available,
             (false, false) => VolumeState::Attached,
         };
-        let pool = self.pools.get(&backing.pool).expect("a pool with volumes is not deleted");
+        let pool = self.placement.pools().get(&backing.pool).expect("a pool with volumes is not deleted");
         let origin = self.base_of(backing).map(|origin| self.origin_info(origin));
         VolumeInfo {
             id: volume.id(),

@@ -29,18 +29,18 @@ impl VolumeTable {
         self.user_of(self.backings.get(id)?).1
     }
 
-    pub(in crate::state) fn get_mut(&mut self, id: &VolumeId) -> Option<&mut Volume> {
+    pub(super) fn get_mut(&mut self, id: &VolumeId) -> Option<&mut Volume> {
         self.note(*id);
         let User::Volume(volume) = self.backings.get(id)?.user else { return None };
         self.volumes.get_mut(&volume)
     }
 
-    pub(in crate::state) fn backing_mut(&mut self, id: VolumeId) -> &mut Backing {
+    pub(super) fn backing_mut(&mut self, id: VolumeId) -> &mut Backing {
         self.note(id);
         self.backings.get_mut(&id).expect("the caller looked it up")
     }
 
-    pub(in crate::state) fn description_mut(&mut self, id: VolumeId) -> &mut Description {
+    pub(super) fn description_mut(&mut self, id: VolumeId) -> &mut Description {
         self.note(id);
         match &mut self.backings.get_mut(&id).expect("the caller looked it up").user {
             User::Volume(volume) => self.volumes.get_mut(volume).expect("the volume of a backing exists"),
@@ -160,22 +160,22 @@ impl Eq for VolumeTable {}
 
 impl ClusterState {
     pub(in crate::state) fn backings(&self) -> &BTreeMap<VolumeId, Backing> {
-        &self.volumes.backings
+        &self.volumes.table.backings
     }
 
     pub(in crate::state) fn backing(&self, id: VolumeId) -> &Backing {
-        &self.volumes.backings[&id]
+        &self.volumes.table.backings[&id]
     }
 
     pub(in crate::state) fn backing_of(&self, volume: &Volume) -> &Backing {
         self.backing(volume.backing)
     }
 
-    pub(in crate::state) fn backing_mut(&mut self, id: VolumeId) -> &mut Backing {
-        self.volumes.backing_mut(id)
+    pub(super) fn backing_mut(&mut self, id: VolumeId) -> &mut Backing {
+        self.volumes.table.backing_mut(id)
     }
 
     pub(in crate::state) fn describe<'a>(&'a self, backing: &'a Backing) -> &'a Description {
-        self.volumes.user_of(backing).0
+        self.volumes.table.user_of(backing).0
     }
 }

@@ -1,14 +1,18 @@
 //! Reads state version 11. It keeps most properties of volumes and pools in tables of their own, which are folded into
 //! the records here.
 
+use crate::state::format::fields::Source;
 use crate::state::format::volume::{Past, Record, table};
 use crate::state::placement::osds::osd::OsdRecord;
+use crate::state::placement::pgs::coded::Codings;
 use crate::state::placement::pools::pool::PoolRecord;
+use crate::state::placement::{Osds, Pools};
 use crate::state::rules::FIRST_LEVEL;
 use crate::state::volumes::backing::{Backing, User};
 use crate::state::volumes::deletion::bin::BinRecord;
 use crate::state::volumes::fencing::attachment::AttachmentRecord;
 use crate::state::volumes::layers::snapshot::SnapshotRecord;
+use crate::state::volumes::space::reserve::Reserves;
 use crate::state::volumes::volume::{Description, Volume};
 use crate::state::{ClusterState, FormatError, Revised};
 use ashlar_types::erasure::Coding;
@@ -22,12 +26,14 @@ type Records = BTreeMap<VolumeId, Record>;
 pub(in crate::state::format) fn read_state(payload: &[u8]) -> Result<ClusterState> {
     let mut reader = Reader { rest: payload };
     let mut state = ClusterState::at_level(reader.take()?, FIRST_LEVEL);
-    let mut records = reader.records(&mut state)?;
-    reader.volume_tables(&mut state, &mut records)?;
-    reader.placement_tables(&mut state)?;
+    let (mut osds, mut pools) = (Osds::new(), Pools::new());
+    let mut records = reader.records(&mut state, &mut osds, &mut pools)?;
+    let reserves = reader.volume_tables(&mut state, &mut records, &mut pools)?;
+    reader.placement_tables(&mut state, &mut osds, &mut pools)?;
     reader.export_tables(&mut state, &mut records)?;
-    reader.codings(&mut state)?;
-    state.volumes = table(records.into_values()).ok_or(FormatError::Contradiction { what: "snapshot" })?;
+    state.placement.load_converted(osds, pools, reader.codings()?);
+    let table = table(records.into_values()).ok_or(FormatError::Contradiction { what: "snapshot" })?;
+    state.volumes.load_converted(table, reserves);
     Ok(state)
 }
 
@@ -35,12 +41,25 @@ struct Reader<'a> {
     rest: &'a [u8],
 }
 
-impl Reader<'_> {
+impl Source for Reader<'_> {
+    type Error = FormatError;
+
     fn take<T: DeserializeOwned>(&mut self) -> Result<T> {
         let (value, rest) = postcard::take_from_bytes(self.rest)
             .map_err(|source| FormatError::Contents { what: "snapshot", source })?;
         self.rest = rest;
         Ok(value)
+    }
+}
+
+impl Reader<'_> {
+    /// Reads fields of the state that have the same type in this version.
+    fn fields(&mut self, state: &mut ClusterState, names: &[&str]) -> Result<()> {
+        for name in names {
+            let is_read = state.read_any(name, self)?;
+            assert!(is_read, "the state has a field {name}");
+        }
+        Ok(())
     }
 
     fn map<K: DeserializeOwned + Ord, V>(&mut self, value: impl Fn(&mut Self) -> Result<V>) -> Result<BTreeMap<K, V>> {
@@ -66,21 +85,21 @@ impl Reader<'_> {
         Ok(())
     }
 
-    fn records(&mut self, state: &mut ClusterState) -> Result<Records> {
-        (state.applied, state.view_revision) = self.take()?;
-        state.osds = self.map(|reader| {
+    fn records(&mut self, state: &mut ClusterState, osds: &mut Osds, pools: &mut Pools) -> Result<Records> {
+        self.fields(state, &["applied", "view_revision"])?;
+        *osds = self.map(|reader| {
             let (modified, info, stopped, replaced) = reader.take()?;
             Ok(Revised { modified, value: OsdRecord::new(info, stopped, replaced) })
         })?;
-        state.pools = self.map(|reader| {
+        *pools = self.map(|reader| {
             let (modified, info, domain) = reader.take()?;
             Ok(Revised { modified, value: PoolRecord::new(info, domain) })
         })?;
-        state.pgs = self.take()?;
+        self.fields(state, &["pgs"])?;
         let records = self.map(Self::volume)?;
         let _derived_names: Vec<(Name, VolumeId)> = self.take()?;
-        (state.layers, state.gateways, state.barriers) = self.take()?;
-        (state.next, state.scrubs, state.merges) = self.take()?;
+        self.fields(state, &["layers", "gateways", "barriers"])?;
+        self.fields(state, &["next", "scrubs", "merges"])?;
         Ok(records)
     }
 
@@ -121,34 +140,39 @@ impl Reader<'_> {
         })
     }
 
-    fn volume_tables(&mut self, state: &mut ClusterState, records: &mut Records) -> Result<()> {
-        let pools = &mut state.pools;
-        state.reserves.modified = self.take()?;
+    fn volume_tables(
+        &mut self,
+        state: &mut ClusterState,
+        records: &mut Records,
+        pools: &mut Pools,
+    ) -> Result<Reserves> {
+        let mut reserves = Reserves::default();
+        reserves.modified = self.take()?;
         self.fold(records, |it, reserve| it.backing.reserve = Some(reserve))?;
-        state.reserves.chunks = self.take()?;
+        reserves.chunks = self.take()?;
         self.fold(pools, |pool, ratio| pool.value.over_commit = Some(ratio))?;
-        (state.groups, state.jobs) = self.take()?;
+        self.fields(state, &["groups", "jobs"])?;
         self.fold(records, |it, ()| it.backing.is_eager = true)?;
         self.fold(records, |it, (deleted_at, expires_at)| {
             it.volume.bin = Some(BinRecord::new(deleted_at, expires_at))
         })?;
         self.fold(pools, |pool, seconds| pool.value.retention = seconds)?;
-        state.wipes = self.take()?;
+        self.fields(state, &["wipes"])?;
         self.fold(records, |it, mode| it.volume.mode = Some(mode))?;
-        state.records = self.take()?;
+        self.fields(state, &["records"])?;
         self.fold(records, |it, ()| it.backing.wipe_freed = true)?;
-        state.wiping = self.take()?;
-        Ok(())
+        self.fields(state, &["wiping"])?;
+        Ok(reserves)
     }
 
-    fn placement_tables(&mut self, state: &mut ClusterState) -> Result<()> {
-        state.places = self.take()?;
+    fn placement_tables(&mut self, state: &mut ClusterState, osds: &mut Osds, pools: &mut Pools) -> Result<()> {
+        self.fields(state, &["places"])?;
         let _always_true: bool = self.take()?;
-        state.trail = self.take()?;
-        self.fold(&mut state.osds, |osd, class| osd.value.class = Some(class))?;
-        self.fold(&mut state.pools, |pool, scope| pool.value.scope = scope)?;
-        (state.data_access, state.recovery, state.splits) = self.take()?;
-        self.fold(&mut state.pools, |pool, count| pool.value.fixed_pgs = Some(count))
+        self.fields(state, &["trail"])?;
+        self.fold(osds, |osd, class| osd.value.class = Some(class))?;
+        self.fold(pools, |pool, scope| pool.value.scope = scope)?;
+        self.fields(state, &["data_access", "recovery", "splits"])?;
+        self.fold(pools, |pool, count| pool.value.fixed_pgs = Some(count))
     }
 
     /// Export policies, QoS and former backings.
@@ -159,16 +183,18 @@ impl Reader<'_> {
         self.fold(&mut attachments, |attachment, policy| attachment.policy = Some(policy))?;
         self.fold(records, |it, limits| it.volume.qos.get_or_insert_default().limits = limits)?;
         self.fold(records, |it, share| it.volume.qos.get_or_insert_default().share = share)?;
-        state.terms = self.take()?;
+        self.fields(state, &["terms"])?;
         self.fold(records, |it, past: Past| (it.volume.stable_id, it.volume.formers) = (past.stable_id, past.formers))
     }
 
-    fn codings(&mut self, state: &mut ClusterState) -> Result<()> {
-        state.codings.pgs = self.map(|reader| {
+    fn codings(&mut self) -> Result<Codings> {
+        let mut codings = Codings::default();
+        codings.pgs = self.map(|reader| {
             let (modified, code, positions) = reader.take()?;
             Ok(Revised { modified, value: Coding { code, positions, is_salvaged: false } })
         })?;
-        state.codings.modified = self.take()?;
-        self.fold(&mut state.codings.pgs, |coding, ()| coding.value.is_salvaged = true)
+        codings.modified = self.take()?;
+        self.fold(&mut codings.pgs, |coding, ()| coding.value.is_salvaged = true)?;
+        Ok(codings)
     }
 }

@@ -36,7 +36,7 @@ impl ClusterState {
             if !self.backings().values().any(|backing| backing.pool == *pool) {
                 continue;
             }
-            if self.osds.keys().any(|osd| self.is_up(*osd) && !reports.contains_key(osd)) {
+            if self.placement.osds.keys().any(|osd| self.is_up(*osd) && !reports.contains_key(osd)) {
                 return Err(ControlError::Busy);
             }
             let mut room = osds.iter().filter_map(|osd| Some(reports.get(osd)?.room)).fold(0, u64::saturating_add);
@@ -75,7 +75,7 @@ impl ClusterState {
 
     /// What stretched pools, and those that keep to one zone, still have to copy.
     fn pending_influx(&self) -> impl Iterator<Item = Influx> {
-        self.pools.iter().flat_map(|(id, pool)| {
+        self.placement.pools.iter().flat_map(|(id, pool)| {
             let pool = &pool.value;
             match self.is_stretched(*id).then(|| self.plan_stretch(&pool.info.name, None, None)) {
                 Some(Ok((_, copies, (zones, osds)))) => self.influx_into(*id, copies, zones.into_iter().zip(osds)),
@@ -91,8 +91,11 @@ impl ClusterState {
     fn influx_into<'a>(&self, pool: PoolId, copies: u8, targets: impl IntoIterator<Item = Target<'a>>) -> Vec<Influx> {
         let influx = targets.into_iter().map(|(zone, osds)| {
             let osds: BTreeSet<OsdId> = osds.iter().map(|osd| osd.id).collect();
-            let held =
-                self.pgs.of_pool(pool).map(|config| config.members.iter().filter(|id| osds.contains(id)).count());
+            let held = self
+                .placement
+                .pgs
+                .of_pool(pool)
+                .map(|config| config.members.iter().filter(|id| osds.contains(id)).count());
             let added = held.map(|held| usize::from(copies).saturating_sub(held)).sum();
             Influx { pool, zone, osds, added }
         });
@@ -101,9 +104,9 @@ impl ClusterState {
 
     /// Extrapolates from the reported copies, since a new leader knows nothing of the OSDs that are down.
     fn influx_bytes(&self, Influx { pool, added, .. }: &Influx, reports: &Reports) -> Result<u64, ControlError> {
-        let members = self.pgs.of_pool(*pool).flat_map(|config| &config.members);
+        let members = self.placement.pgs.of_pool(*pool).flat_map(|config| &config.members);
         let reported = members.filter(|osd| reports.contains_key(osd)).count().max(1) as u64;
-        let planned = u64::from(self.pg_count(*pool)) * u64::from(self.pools[pool].value.info.replicas);
+        let planned = u64::from(self.pg_count(*pool)) * u64::from(self.placement.pools[pool].value.info.replicas);
         let mut blocks: BTreeMap<LayerId, u64> = BTreeMap::new();
         for (layer, count) in reports.values().flat_map(|report| report.layer_blocks) {
             *blocks.entry(*layer).or_default() += count;

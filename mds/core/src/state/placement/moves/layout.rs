@@ -3,9 +3,8 @@
 //! T1: members that are leaving are members, and not all of them. T2: of each member that came later it is known since when (`Turnover::since`).
 
 use crate::state::format::placement_v9::spread;
-use crate::state::{
-    ClusterState, Outcome, PoolRecord, Revised, changed, check_text, invalid, not_found, unavailable, wrong_state,
-};
+use crate::state::placement::pools::pool::PoolRecord;
+use crate::state::{ClusterState, Outcome, Revised, changed, check_text, invalid, not_found, unavailable, wrong_state};
 use ashlar_types::control::{AUTOMATIC, ControlError, ControlReply};
 use ashlar_types::layout::{FailureDomain, Layout, OsdChange, OsdPlace, Out, PgMove, Turnover, default_min_size};
 use ashlar_types::recovery::MoveGoal;
@@ -28,44 +27,45 @@ pub(in crate::state) struct Places {
 
 impl ClusterState {
     pub(in crate::state) fn layout_since(&self, revision: Revision) -> Option<Layout> {
-        let modified = self.places.modified.max(self.splits.doubled).max(self.operations.modified);
+        let modified =
+            self.placement.places.modified.max(self.placement.splits.doubled).max(self.placement.operations.modified);
         // A state of an older version has it, and never said so.
         (modified > revision || revision == Revision(0)).then(|| Layout {
-            osds: self.places.osds.clone(),
-            domains: self.pools.values().map(|p| (p.value.info.id, p.value.failure_domain)).collect(),
-            is_paused: self.places.is_paused,
+            osds: self.placement.places.osds.clone(),
+            domains: self.placement.pools.values().map(|p| (p.value.info.id, p.value.failure_domain)).collect(),
+            is_paused: self.placement.places.is_paused,
             pg_targets: self.pg_targets(),
             fixed_min_sizes: self.pools_with_fixed_min_size(),
             classes: self.classes(),
             scopes: self.scopes(),
             drives: self.drives(),
-            sites: self.sites.clone(),
+            sites: self.placement.sites.clone(),
             has_expendable: self.has_expendable(),
-            deleted_pools: self.deleted_pools.keys().copied().collect(),
-            operations: self.operations.value.clone(),
+            deleted_pools: self.placement.deleted_pools.keys().copied().collect(),
+            operations: self.placement.operations.value.clone(),
             level: Some(self.level()),
         })
     }
 
     pub(in crate::state) fn turnovers_since(&self, revision: Revision) -> BTreeMap<PgId, Turnover> {
-        changed(&self.places.turnovers, revision, Turnover::clone)
+        changed(&self.placement.places.turnovers, revision, Turnover::clone)
     }
 
     pub(in crate::state) fn layout_changes(&mut self) {
-        self.places.modified = self.touch_view();
+        self.placement.places.modified = self.touch_view();
     }
 
     pub(in crate::state) fn place(&self, osd: OsdId) -> OsdPlace {
-        self.places.osds.get(&osd).cloned().unwrap_or_default()
+        self.placement.places.osds.get(&osd).cloned().unwrap_or_default()
     }
 
     pub(in crate::state) fn set_place(&mut self, osd: OsdId, place: OsdPlace) {
-        self.places.osds.insert(osd, place);
+        self.placement.places.osds.insert(osd, place);
         self.layout_changes();
     }
 
     pub(crate) fn is_removed(&self, osd: OsdId) -> bool {
-        self.places.osds.get(&osd).is_some_and(|place| place.out == Some(Out::Removed))
+        self.placement.places.osds.get(&osd).is_some_and(|place| place.out == Some(Out::Removed))
     }
 
     pub(in crate::state) fn is_to_hold(&self, osd: OsdId) -> bool {
@@ -73,7 +73,7 @@ impl ClusterState {
     }
 
     pub(in crate::state) fn osd_set(&mut self, osd: OsdId, change: &OsdChange) -> Outcome {
-        if !self.osds.contains_key(&osd) || self.is_removed(osd) {
+        if !self.placement.osds.contains_key(&osd) || self.is_removed(osd) {
             return Err(not_found("OSD", osd));
         }
         let before = self.place(osd);
@@ -99,18 +99,19 @@ impl ClusterState {
     }
 
     fn may_be_silent(&self) -> bool {
-        let known = self.osds.keys().filter(|osd| !self.is_removed(**osd)).count();
-        let silent = self.places.osds.values().filter(|place| place.out == Some(Out::Silent)).count();
+        let known = self.placement.osds.keys().filter(|osd| !self.is_removed(**osd)).count();
+        let silent = self.placement.places.osds.values().filter(|place| place.out == Some(Out::Silent)).count();
         (known - silent - 1) * 3 >= known * IN_OF_THREE
     }
 
     /// The OSDs that the leader may declare silent: down, not out yet, and not in maintenance.
     pub(crate) fn missed(&self) -> Vec<(OsdId, BootId)> {
-        let infos = self.osds.values().map(|o| &o.value.info).filter(|o| !o.up && o.boot != BootId(0));
+        let infos = self.placement.osds.values().map(|o| &o.value.info).filter(|o| !o.up && o.boot != BootId(0));
         // The copies of a site that is down have nowhere to go, and must not be replaced while its OSDs start again.
         let down: Vec<&str> = self.site_names().filter(|zone| self.is_site_down(zone)).collect();
         let awaits_site = |osd| {
-            down.contains(&self.zone_of(osd)) && self.pgs.of_member(osd).all(|config| self.is_stretched(config.pg.pool))
+            down.contains(&self.zone_of(osd))
+                && self.placement.pgs.of_member(osd).all(|config| self.is_stretched(config.pg.pool))
         };
         infos
             .filter(|o| self.place(o.id).out.is_none() && !self.is_in_maintenance(o.id) && !awaits_site(o.id))
@@ -126,14 +127,14 @@ impl ClusterState {
     }
 
     pub(in crate::state) fn osd_remove(&mut self, osd: OsdId) -> Outcome {
-        if !self.osds.contains_key(&osd) || self.is_removed(osd) {
+        if !self.placement.osds.contains_key(&osd) || self.is_removed(osd) {
             return Err(not_found("OSD", osd));
         }
         if self.is_up(osd) {
             return Err(wrong_state(format!("{osd} is up; stop its daemon first")));
         }
         self.check_not_last(osd)?;
-        let copies = self.pgs.roles(osd).member;
+        let copies = self.placement.pgs.roles(osd).member;
         if copies > 0 {
             return Err(wrong_state(format!(
                 "{osd} is a member of {copies} placement groups; run `ashlar osd drain {} --wait` first to move them \
@@ -149,10 +150,10 @@ impl ClusterState {
     }
 
     pub(in crate::state) fn balance_pause(&mut self, paused: bool) -> Outcome {
-        if self.places.is_paused == paused {
+        if self.placement.places.is_paused == paused {
             return self.unchanged();
         }
-        self.places.is_paused = paused;
+        self.placement.places.is_paused = paused;
         self.layout_changes();
         self.done()
     }
@@ -182,7 +183,12 @@ impl ClusterState {
         domain: Option<FailureDomain>,
         is_stretched: bool,
     ) -> Outcome {
-        let pool = self.pools.values().find(|p| p.value.info.name == *name).ok_or_else(|| not_found("pool", name))?;
+        let pool = self
+            .placement
+            .pools
+            .values()
+            .find(|p| p.value.info.name == *name)
+            .ok_or_else(|| not_found("pool", name))?;
         let before = pool.value.clone();
         let mut info = before.info.clone();
         let id = info.id;
@@ -217,7 +223,7 @@ impl ClusterState {
             self.check_drives(&self.scope_of(id), info.replicas, "copies")?;
         }
         let needs_more = |config: &&PgConfig| config.pg.pool == id && config.in_sync.len() < info.min_size.into();
-        let waiting = self.pgs.values().map(|pg| &pg.value).filter(needs_more).count();
+        let waiting = self.placement.pgs.values().map(|pg| &pg.value).filter(needs_more).count();
         // A number that an operator gives is in force at once. One that follows the replicas waits for each PG.
         let is_given = min_size.is_some_and(|min_size| min_size != AUTOMATIC);
         if is_given && info.min_size > before.info.min_size && waiting > 0 {
@@ -237,7 +243,7 @@ impl ClusterState {
             return Ok(ControlReply::Pool(info));
         }
         self.layout_changes();
-        self.pools.insert(id, Revised { modified: self.view_revision, value });
+        self.placement.pools.insert(id, Revised { modified: self.view_revision, value });
         self.pgs_follow_min_size(id);
         self.begin_pool_job(before.info);
         Ok(ControlReply::Pool(info))
@@ -248,14 +254,14 @@ impl ClusterState {
         let mut is_any = false;
         for (next, epoch) in moves {
             let next = &self.keeping_positions(*next);
-            let Some(config) = self.pgs.get(&next.pg).map(|pg| &pg.value) else { continue };
+            let Some(config) = self.placement.pgs.get(&next.pg).map(|pg| &pg.value) else { continue };
             let leaving = self.leaving(next.pg);
             let stays = |osd: OsdId| config.is_member(osd) && !leaving.contains(&osd);
             let is_present = config.epoch == *epoch && !self.is_turning_over(config);
             let from = next.from.is_none_or(stays);
-            let to = next.to.is_none_or(|osd| self.osds.contains_key(&osd) && !stays(osd));
+            let to = next.to.is_none_or(|osd| self.placement.osds.contains_key(&osd) && !stays(osd));
             let staying = config.members.iter().filter(|osd| stays(**osd)).count();
-            let wanted = usize::from(self.pools[&next.pg.pool].value.info.replicas);
+            let wanted = usize::from(self.placement.pools[&next.pg.pool].value.info.replicas);
             let is_useful = match (next.from, next.to) {
                 (Some(_), Some(_)) => true,
                 (Some(_), None) => staying > wanted,
@@ -272,13 +278,13 @@ impl ClusterState {
 
     /// A new member is on its way in. One that is leaving may have to wait for others than that.
     pub(super) fn is_turning_over(&self, config: &PgConfig) -> bool {
-        let Some(turnover) = self.places.turnovers.get(&config.pg).map(|t| &t.value) else { return false };
+        let Some(turnover) = self.placement.places.turnovers.get(&config.pg).map(|t| &t.value) else { return false };
         config.joining().any(|osd| turnover.since.contains_key(&osd) && self.is_up(osd))
     }
 
     /// Those who are to leave, of a PG.
     pub(in crate::state) fn leaving(&self, pg: PgId) -> BTreeSet<OsdId> {
-        self.places.turnovers.get(&pg).map(|t| t.value.leaving.clone()).unwrap_or_default()
+        self.placement.places.turnovers.get(&pg).map(|t| t.value.leaving.clone()).unwrap_or_default()
     }
 
     /// T1, T2: brings the turnover in line with a PG's new members.
@@ -289,33 +295,33 @@ impl ClusterState {
         new: Option<OsdId>,
         modified: Revision,
     ) {
-        let config = &self.pgs[&pg].value;
-        let before = self.places.turnovers.get(&pg).map(|t| t.value.clone()).unwrap_or_default();
+        let config = &self.placement.pgs[&pg].value;
+        let before = self.placement.places.turnovers.get(&pg).map(|t| t.value.clone()).unwrap_or_default();
         let mut turnover = Turnover { leaving, ..before.clone() };
         turnover.leaving.retain(|osd| config.is_member(*osd));
         turnover.since.extend(new.map(|osd| (osd, config.epoch)));
         turnover.since.retain(|osd, _| config.is_member(*osd));
         if turnover != before {
-            self.places.turnovers.insert(pg, Revised { modified, value: turnover });
+            self.placement.places.turnovers.insert(pg, Revised { modified, value: turnover });
         }
     }
 
     /// When the set of OSDs or what they are to hold last changed.
     pub(crate) fn layout_modified(&self) -> Revision {
-        self.places.modified
+        self.placement.places.modified
     }
 
     pub(in crate::state) fn assert_layout(&self) {
-        for (pg, turnover) in &self.places.turnovers {
-            let config = &self.pgs.get(pg).expect("T1: a PG that exchanges members exists").value;
+        for (pg, turnover) in &self.placement.places.turnovers {
+            let config = &self.placement.pgs.get(pg).expect("T1: a PG that exchanges members exists").value;
             let Turnover { leaving, since } = &turnover.value;
             assert!(leaving.iter().all(|osd| config.is_member(*osd)), "T1: who leaves {pg} is one of its members");
             assert!(leaving.len() < config.members.len(), "T1: somebody stays in {pg}");
             let is_known = |(osd, epoch): (&OsdId, &Epoch)| config.is_member(*osd) && *epoch <= config.epoch;
             assert!(since.iter().all(is_known), "T2: who came to {pg} is one of its members");
         }
-        for osd in self.places.osds.keys() {
-            assert!(self.osds.contains_key(osd), "only of OSDs anything is said");
+        for osd in self.placement.places.osds.keys() {
+            assert!(self.placement.osds.contains_key(osd), "only of OSDs anything is said");
         }
     }
 }

@@ -48,7 +48,7 @@ impl ClusterState {
     }
 
     pub(crate) fn local_pools(&self) -> LocalPools {
-        LocalPools(self.pools.iter().filter_map(|(id, pool)| Some((*id, pool.value.local_after?))).collect())
+        LocalPools(self.placement.pools.iter().filter_map(|(id, pool)| Some((*id, pool.value.local_after?))).collect())
     }
 
     /// Log entries depend on this rule, so it must not change within a level.
@@ -66,14 +66,14 @@ impl ClusterState {
 
     /// `None` if the pool is not local, or the volume needs all of it.
     fn new_slice(&self, pool: PoolId, size: u64, random: u16) -> Option<Slice> {
-        let record = Some(&self.pools[&pool].value).filter(|record| record.local_after.is_some())?;
+        let record = Some(&self.placement.pools[&pool].value).filter(|record| record.local_after.is_some())?;
         let pgs = record.info.pg_count.next_power_of_two().max(record.fixed_pgs.unwrap_or(0)).min(Slice::WIDTH_MAX);
         let smallest = self.osds_for(&record.scope).map(|osd| osd.capacity).filter(|bytes| *bytes > 0).min()?;
         let chunks_per_pg = 1u64 << (smallest / OSD_PARTS / u64::from(CHUNK_BYTES)).max(1).ilog2();
         let width = size.div_ceil(chunks_per_pg * u64::from(CHUNK_BYTES)).next_power_of_two();
         let width = u32::try_from(width).ok().map(|width| width.max(Slice::WIDTH_MIN)).filter(|width| *width < pgs)?;
         let mut users = vec![0u64; (pgs / width) as usize];
-        for (pg, count) in self.census.slices.get(&pool).into_iter().flat_map(|slices| &slices.users) {
+        for (pg, count) in self.volumes.census().slices.get(&pool).into_iter().flat_map(|slices| &slices.users) {
             users[(pg % pgs / width) as usize] += u64::from(*count);
         }
         let (place, _) = (0u32..).zip(users).min_by_key(|(_, users)| *users)?;
@@ -84,7 +84,7 @@ impl ClusterState {
 
     /// The pools whose PGs differ in size, because some belong to slices. Their rule may have been removed since.
     pub(crate) fn sliced_pools(&self) -> impl Iterator<Item = PoolId> {
-        self.census.slices.keys().copied()
+        self.volumes.census().slices.keys().copied()
     }
 
     /// What a review of all of them visits.
@@ -92,16 +92,16 @@ impl ClusterState {
         let cost = |(pool, slices): (&PoolId, &crate::state::volumes::census::Slices)| {
             slices.volumes.len() as u64 + u64::from(self.pg_count(*pool))
         };
-        self.census.slices.iter().map(cost).sum()
+        self.volumes.census().slices.iter().map(cost).sum()
     }
 
     fn slices(&self, pool: PoolId) -> impl Iterator<Item = (&VolumeId, &Slice)> {
-        self.census.slices.get(&pool).into_iter().flat_map(|slices| &slices.volumes)
+        self.volumes.census().slices.get(&pool).into_iter().flat_map(|slices| &slices.volumes)
     }
 
     /// The indexes of the PGs that belong to a slice.
     pub(super) fn claimed_pgs(&self, pool: PoolId) -> BTreeSet<u32> {
-        let users = self.census.slices.get(&pool).into_iter().flat_map(|slices| slices.users.keys());
+        let users = self.volumes.census().slices.get(&pool).into_iter().flat_map(|slices| slices.users.keys());
         users.map(|hash| ashlar_types::view::pg_of_hash(*hash, self.pg_count(pool))).collect()
     }
 
@@ -116,7 +116,7 @@ impl ClusterState {
         let with_osds: BTreeSet<&str> = self.osds_for(&scope).map(|osd| osd.host.as_str()).collect();
         let mut votes: BTreeMap<(u32, &str), u64> = BTreeMap::new();
         for (id, slice) in self.slices(pool) {
-            let Some(volume) = self.volumes.get(id) else { continue };
+            let Some(volume) = self.volumes.table().get(id) else { continue };
             let mut hosts = volume.own_attachments().map(|attachment| host_of(&attachment.gateway));
             let Some(host) = hosts.next().filter(|first| with_osds.contains(first) && hosts.all(|it| it == *first))
             else {
@@ -134,8 +134,8 @@ impl ClusterState {
 
     /// The member on the host that should lead the PG, unless it is its first member already.
     pub(crate) fn local_primary(&self, pg: PgId, host: &str) -> Option<(PgId, Epoch, OsdId)> {
-        let (config, leaving) = (&self.pgs[&pg].value, self.leaving(pg));
-        let is_local = |osd: &OsdId| self.osds[osd].value.info.host == host && !leaving.contains(osd);
+        let (config, leaving) = (&self.placement.pgs[&pg].value, self.leaving(pg));
+        let is_local = |osd: &OsdId| self.placement.osds[osd].value.info.host == host && !leaving.contains(osd);
         let osd = config.in_sync.iter().copied().find(|osd| is_local(osd) && self.is_up(*osd))?;
         let is_due = !is_local(&config.members[0])
             && config.epoch.0 < Epoch::MAX.0 - crate::state::placement::pgs::pg::EPOCHS_RESERVED;
@@ -144,7 +144,7 @@ impl ClusterState {
 
     /// The members that are giving up a copy.
     pub(crate) fn leaving_osds(&self) -> impl Iterator<Item = OsdId> {
-        self.places.turnovers.values().flat_map(|turnover| turnover.value.leaving.iter().copied())
+        self.placement.places.turnovers.values().flat_map(|turnover| turnover.value.leaving.iter().copied())
     }
 
     /// By index, the PGs that belong to a slice. `blocks` counts each layer's blocks on all OSDs.
@@ -155,7 +155,7 @@ impl ClusterState {
         homes: &BTreeMap<PgId, Home>,
         number_of: impl Fn(&str) -> Option<u32>,
     ) -> BTreeMap<u32, Claim> {
-        let info = &self.pools[&pool].value.info;
+        let info = &self.placement.pools[&pool].value.info;
         let mut claims: BTreeMap<u32, Claim> = BTreeMap::new();
         for (id, slice) in self.slices(pool) {
             let backing = self.backing(*id);
@@ -177,6 +177,7 @@ impl ClusterState {
 
     /// Whether all PGs also hold chunks of ordinary volumes.
     pub(super) fn has_unsliced_volumes(&self, pool: PoolId) -> bool {
-        self.census.volumes.of(pool) > self.census.slices.get(&pool).map_or(0, |slices| slices.volumes.len())
+        self.volumes.census().volumes.of(pool)
+            > self.volumes.census().slices.get(&pool).map_or(0, |slices| slices.volumes.len())
     }
 }

@@ -47,7 +47,7 @@ fn serves(next: &PgMove, goal: MoveGoal) -> bool {
 
 impl ClusterState {
     pub fn is_drain_job(&self, job: JobId) -> bool {
-        self.recovery.jobs.get(&job).is_some_and(|job| matches!(job.goal, MoveGoal::Drain(_)))
+        self.placement.recovery.jobs.get(&job).is_some_and(|job| matches!(job.goal, MoveGoal::Drain(_)))
     }
 
     /// An operator has changed the OSD's place from this.
@@ -62,28 +62,30 @@ impl ClusterState {
     }
 
     pub(super) fn begin_pool_job(&mut self, before: PoolInfo) {
-        if self.pools[&before.id].value.info.replicas != before.replicas {
+        if self.placement.pools[&before.id].value.info.replicas != before.replicas {
             self.begin_move_job(MoveGoal::Replicas(before.id), vec![Setting::Pool(before)]);
         }
     }
 
     fn begin_move_job(&mut self, goal: MoveGoal, before: Vec<Setting>) {
-        if self.pgs.is_empty() {
+        if self.placement.pgs.is_empty() {
             return;
         }
         self.end_jobs_like(goal);
         let record = MoveRecord { goal, before, paused: false, begun: 0, moving: BTreeSet::new() };
-        self.recovery.jobs.insert(self.jobs.next_id(), record);
+        self.placement.recovery.jobs.insert(self.volumes.take_job_id(), record);
     }
 
     /// M1
     pub(in crate::state) fn end_jobs_like(&mut self, goal: MoveGoal) {
         let is_like = |other: MoveGoal| other == goal || (goal.osd().is_some() && other.osd() == goal.osd());
-        self.recovery.jobs.retain(|_, job| !is_like(job.goal));
+        self.placement.recovery.jobs.retain(|_, job| !is_like(job.goal));
     }
 
     pub(in crate::state) fn osd_replace(&mut self, osd: OsdId, with: OsdId) -> Outcome {
-        if let Some(unknown) = [osd, with].into_iter().find(|id| !self.osds.contains_key(id) || self.is_removed(*id)) {
+        if let Some(unknown) =
+            [osd, with].into_iter().find(|id| !self.placement.osds.contains_key(id) || self.is_removed(*id))
+        {
             return Err(not_found("OSD", unknown));
         }
         let goal = MoveGoal::Replace { osd, with };
@@ -115,7 +117,7 @@ impl ClusterState {
     fn stand_together(&self, a: OsdId, b: OsdId) -> bool {
         let stands = |osd: OsdId| {
             let OsdPlace { rack, zone, .. } = self.place(osd);
-            (&self.osds[&osd].value.info.host, rack, zone)
+            (&self.placement.osds[&osd].value.info.host, rack, zone)
         };
         // A new OSD gets a class by itself, and that excludes it from no pool of an OSD without one.
         let may_gain_class = self.class_of(a).is_none() && self.hardware_of(b).is_some();
@@ -124,21 +126,21 @@ impl ClusterState {
 
     /// Whether it moves data between OSDs, rather than working on a volume.
     pub fn is_move_job(&self, job: JobId) -> bool {
-        self.recovery.jobs.contains_key(&job)
+        self.placement.recovery.jobs.contains_key(&job)
     }
 
     pub(in crate::state) fn move_job_set(&mut self, job: JobId, rate: Option<u64>, paused: bool) -> Outcome {
         if rate.is_some() {
             return Err(invalid(format!("cannot set a rate for {job}: OSDs throttle it based on client latency")));
         }
-        self.recovery.jobs.get_mut(&job).ok_or_else(|| not_found("job", job))?.paused = paused;
+        self.placement.recovery.jobs.get_mut(&job).ok_or_else(|| not_found("job", job))?.paused = paused;
         // So that the leader plans again.
         self.touch_view();
         self.done()
     }
 
     pub(in crate::state) fn move_job_cancel(&mut self, job: JobId) -> Outcome {
-        let record = self.recovery.jobs.get(&job).ok_or_else(|| not_found("job", job))?.clone();
+        let record = self.placement.recovery.jobs.get(&job).ok_or_else(|| not_found("job", job))?.clone();
         for setting in record.before {
             match setting {
                 Setting::Osd { osd, .. } if self.is_removed(osd) => {}
@@ -147,9 +149,10 @@ impl ClusterState {
                 }
                 Setting::Pool(PoolInfo { id, replicas, min_size, .. }) => {
                     // The pool may have been renamed since.
-                    let name = self.pools[&id].value.info.name.clone();
+                    let name = self.placement.pools[&id].value.info.name.clone();
                     // A `min_size` that follows the replicas goes back with them, and must not become fixed.
-                    let follows = self.has_automatic_redundancy() && self.pools[&id].value.fixed_min_size.is_none();
+                    let follows =
+                        self.has_automatic_redundancy() && self.placement.pools[&id].value.fixed_min_size.is_none();
                     let fixed = (!follows).then_some(min_size);
                     self.pool_set_copies(&name, Some(replicas), fixed, None).map_err(|refusal| {
                         wrong_state(format!(
@@ -165,29 +168,29 @@ impl ClusterState {
     }
 
     pub(in crate::state) fn move_jobs_done(&mut self, jobs: &[JobId]) -> Outcome {
-        self.recovery.jobs.retain(|id, _| !jobs.contains(id));
+        self.placement.recovery.jobs.retain(|id, _| !jobs.contains(id));
         self.unchanged()
     }
 
     fn move_records(&self) -> impl Iterator<Item = &MoveRecord> {
-        self.recovery.jobs.values()
+        self.placement.recovery.jobs.values()
     }
 
     pub(super) fn on_move_begun(&mut self, next: &PgMove) {
-        let mut jobs = std::mem::take(&mut self.recovery.jobs);
+        let mut jobs = std::mem::take(&mut self.placement.recovery.jobs);
         for job in jobs.values_mut() {
             job.moving.remove(&next.pg);
             if serves(next, job.goal) {
                 job.begun += 1;
-                job.moving.retain(|pg| self.is_turning_over(&self.pgs[pg].value));
+                job.moving.retain(|pg| self.is_turning_over(&self.placement.pgs[pg].value));
                 job.moving.insert(next.pg);
             }
         }
-        self.recovery.jobs = jobs;
+        self.placement.recovery.jobs = jobs;
     }
 
     fn under_way(&self, job: &MoveRecord) -> u64 {
-        job.moving.iter().filter(|pg| self.is_turning_over(&self.pgs[pg].value)).count() as u64
+        job.moving.iter().filter(|pg| self.is_turning_over(&self.placement.pgs[pg].value)).count() as u64
     }
 
     /// Copies that have still to begin moving; `None` where only the planner can tell.
@@ -195,12 +198,12 @@ impl ClusterState {
         let count = match job.goal {
             MoveGoal::Drain(osd) | MoveGoal::Replace { osd, .. } => {
                 let is_under_way = |config: &PgConfig| job.moving.contains(&config.pg) && self.is_turning_over(config);
-                self.pgs.of_member(osd).filter(|config| !is_under_way(config)).count()
+                self.placement.pgs.of_member(osd).filter(|config| !is_under_way(config)).count()
             }
             MoveGoal::Replicas(pool) => {
-                let wanted = usize::from(self.pools[&pool].value.info.replicas);
+                let wanted = usize::from(self.placement.pools[&pool].value.info.replicas);
                 let off = |config: &PgConfig| (config.members.len() - self.leaving(config.pg).len()).abs_diff(wanted);
-                self.pgs.of_pool(pool).map(off).sum()
+                self.placement.pgs.of_pool(pool).map(off).sum()
             }
             MoveGoal::Reweight(_) => return None,
         };
@@ -218,26 +221,26 @@ impl ClusterState {
             let (done, left) = (job.begun - under_way, under_way + self.not_begun(job).unwrap_or_else(by_plan));
             MoveJob { id: *id, goal: job.goal, paused: job.paused, done, left, seconds_left: None }
         };
-        self.recovery.jobs.iter().map(describe).collect()
+        self.placement.recovery.jobs.iter().map(describe).collect()
     }
 
     /// Jobs that have begun and are not paused, with the copies that each has moved.
     pub(crate) fn running_move_jobs(&self) -> impl Iterator<Item = (JobId, u64)> + '_ {
-        let running = self.recovery.jobs.iter().filter(|(_, job)| job.begun > 0 && !job.paused);
+        let running = self.placement.recovery.jobs.iter().filter(|(_, job)| job.begun > 0 && !job.paused);
         running.map(|(id, job)| (*id, job.begun - self.under_way(job)))
     }
 
     /// `is_balanced`: the planner has looked for moves for balance, and found none.
     pub(crate) fn finished_move_jobs(&self, is_balanced: bool) -> Vec<JobId> {
         let is_at_rest = LazyCell::new(|| {
-            let is_held = self.places.is_paused || self.move_records().any(|job| job.paused);
-            is_balanced && !is_held && !self.pgs.values().any(|pg| self.is_turning_over(&pg.value))
+            let is_held = self.placement.places.is_paused || self.move_records().any(|job| job.paused);
+            is_balanced && !is_held && !self.placement.pgs.values().any(|pg| self.is_turning_over(&pg.value))
         });
         let is_finished = |job: &MoveRecord| match self.not_begun(job) {
             Some(left) => left + self.under_way(job) == 0,
             None => job.goal.osd().is_some_and(|osd| self.is_up(osd)) && *is_at_rest,
         };
-        self.recovery.jobs.iter().filter(|(_, job)| is_finished(job)).map(|(id, _)| *id).collect()
+        self.placement.recovery.jobs.iter().filter(|(_, job)| is_finished(job)).map(|(id, _)| *id).collect()
     }
 
     /// What jobs ask of the next plan. `full`: OSDs that have no room for more.
@@ -245,8 +248,8 @@ impl ClusterState {
         let mut steering = Steering::default();
         for job in self.move_records().filter(|job| job.paused) {
             let its: Vec<&PgConfig> = match job.goal {
-                MoveGoal::Replicas(pool) => self.pgs.of_pool(pool).collect(),
-                goal => goal.osd().into_iter().flat_map(|osd| self.pgs.of_member(osd)).collect(),
+                MoveGoal::Replicas(pool) => self.placement.pgs.of_pool(pool).collect(),
+                goal => goal.osd().into_iter().flat_map(|osd| self.placement.pgs.of_member(osd)).collect(),
             };
             // M2
             let whole = its.into_iter().filter(|config| config.joining().next().is_none());
@@ -280,9 +283,9 @@ impl ClusterState {
             })
         };
         let is_due = |c: &&PgConfig| !c.is_member(with) && is_apart(c) && !self.leaving(c.pg).contains(&osd);
-        let mut due: Vec<&PgConfig> = self.pgs.of_member(osd).filter(is_due).collect();
+        let mut due: Vec<&PgConfig> = self.placement.pgs.of_member(osd).filter(is_due).collect();
         due.sort_by_key(|config| config.in_sync.len());
-        let arriving = self.pgs.roles(with).joining;
+        let arriving = self.placement.pgs.roles(with).joining;
         let is_free = |c: &&&PgConfig| {
             c.primary.is_some()
                 && !self.waits_for_shards(c)

@@ -37,18 +37,18 @@ impl Candidate<'_> {
 
 impl ClusterState {
     pub(crate) fn pg_total(&self) -> usize {
-        self.pgs.len()
+        self.placement.pgs.len()
     }
 
     /// The revision of the last change to a PG or to the layout.
     pub(crate) fn placement_modified(&self) -> Revision {
-        self.pgs.modified().max(self.layout_modified())
+        self.placement.pgs.modified().max(self.layout_modified())
     }
 
     /// The pools that are planned together, from `first` on, and with which one the next turn begins, if any is left.
     pub(crate) fn pools_of_turn(&self, first: PoolId) -> (Vec<PoolId>, Option<PoolId>) {
         let (mut pools, mut pgs) = (Vec::new(), 0);
-        for (id, pool) in self.pools.range(first..) {
+        for (id, pool) in self.placement.pools.range(first..) {
             if pgs >= PGS_PER_TURN {
                 return (pools, Some(*id));
             }
@@ -66,7 +66,7 @@ impl ClusterState {
             disk.takes = self.is_up(disk.osd) && !full.contains(&disk.osd) && !self.is_in_maintenance(disk.osd);
         }
         let steering = self.steering(full, ARRIVING_MAX);
-        let balance = balance && !self.places.is_paused && !steering.holds_balance;
+        let balance = balance && !self.placement.places.is_paused && !steering.holds_balance;
         let limits = Limits { arriving: ARRIVING_MAX, one_each: true, balance };
         // Without a primary there is nobody to learn from.
         let is_busy = |config: &PgConfig| {
@@ -76,7 +76,7 @@ impl ClusterState {
         let pgs = pools.iter().map(|pool| (*pool, self.copies(*pool, is_busy))).collect();
         let (moves, _) = self.plan(&candidates, &mut disks, pgs, limits);
         let moves = steering.moves.into_iter().chain(moves).filter(|next| !self.drops_last_resort(next));
-        moves.map(|next| (next, self.pgs[&next.pg].value.epoch)).collect()
+        moves.map(|next| (next, self.placement.pgs[&next.pg].value.epoch)).collect()
     }
 
     /// The next moves of the PGs that belong to slices: to their hosts, and for the balance of bytes.
@@ -87,7 +87,7 @@ impl ClusterState {
         blocks: &BTreeMap<LayerId, u64>,
     ) -> Vec<(PgMove, Epoch)> {
         let steering = self.steering(&BTreeSet::new(), ARRIVING_MAX);
-        if self.places.is_paused || steering.holds_balance {
+        if self.placement.places.is_paused || steering.holds_balance {
             return Vec::new();
         }
         let candidates = self.candidates();
@@ -111,11 +111,11 @@ impl ClusterState {
                 Planner::new(&mut disks, self.usable_by(pool, &candidates), rule, self.copies(pool, is_busy), limits);
             moves.extend(planner.plan_claims(&claims, &mut spaces, self.has_unsliced_volumes(pool)));
         }
-        moves.into_iter().map(|next| (next, self.pgs[&next.pg].value.epoch)).collect()
+        moves.into_iter().map(|next| (next, self.placement.pgs[&next.pg].value.epoch)).collect()
     }
 
     fn rule(&self, pool: PoolId) -> Rule {
-        let record = &self.pools[&pool].value;
+        let record = &self.placement.pools[&pool].value;
         Rule {
             replicas: record.info.replicas.into(),
             domain: record.failure_domain,
@@ -136,7 +136,7 @@ impl ClusterState {
                 .plan();
         let mut leads: BTreeMap<OsdId, u32> = BTreeMap::new();
         let with_primary = |Copies { pg, mut members, .. }| {
-            lead_evenly(pg, &mut members, |osd| self.pgs.roles(osd).home + leads.get(&osd).unwrap_or(&0));
+            lead_evenly(pg, &mut members, |osd| self.placement.pgs.roles(osd).home + leads.get(&osd).unwrap_or(&0));
             *leads.entry(members[0]).or_default() += 1;
             members
         };
@@ -148,7 +148,7 @@ impl ClusterState {
         let mut plan = MovePlan::default();
         let mut copies: BTreeMap<OsdId, (u32, u32)> =
             candidates.iter().map(|candidate| (candidate.osd, (0, 0))).collect();
-        for config in self.pgs.values().map(|pg| &pg.value) {
+        for config in self.placement.pgs.values().map(|pg| &pg.value) {
             let (pg, is_lost) = (config.pg, |osd| lost.contains(&osd));
             let mut running: Vec<OsdId> = config.in_sync.iter().copied().filter(|osd| !is_lost(*osd)).collect();
             if running.is_empty() {
@@ -163,7 +163,7 @@ impl ClusterState {
             }
         }
         // For what would become of everything nobody has to wait for what is under way.
-        let mut pgs: Vec<_> = self.pools.keys().map(|pool| (*pool, self.copies(*pool, |_| false))).collect();
+        let mut pgs: Vec<_> = self.placement.pools.keys().map(|pool| (*pool, self.copies(*pool, |_| false))).collect();
         for osd in pgs.iter().flat_map(|(_, pgs)| pgs).flat_map(|pg| &pg.members) {
             copies.entry(*osd).or_default().0 += 1;
         }
@@ -183,7 +183,7 @@ impl ClusterState {
         let (moves, pgs) = self.plan(&candidates, &mut disks, pgs, Limits::NONE);
         for Copies { pg, members, .. } in pgs {
             members.iter().for_each(|osd| copies.entry(*osd).or_default().1 += 1);
-            let pool = &self.pools[&pg.pool].value;
+            let pool = &self.placement.pools[&pg.pool].value;
             let is_short = |zone: &str| {
                 let local = members.iter().filter(|osd| candidates[position(&disks, **osd)].place.zone == zone);
                 self.is_stretched(pg.pool) && local.count() < usize::from(pool.info.replicas / 2)
@@ -197,7 +197,11 @@ impl ClusterState {
 
     pub(in crate::state) fn pg_targets(&self) -> BTreeMap<PoolId, PgTarget> {
         let candidates = LazyCell::new(|| self.candidates());
-        self.pools.keys().map(|pool| (*pool, self.pg_target(*pool, || self.sizes(*pool, &candidates)))).collect()
+        self.placement
+            .pools
+            .keys()
+            .map(|pool| (*pool, self.pg_target(*pool, || self.sizes(*pool, &candidates))))
+            .collect()
     }
 
     /// Of the OSDs that are to hold something of a pool. One of unknown size is left out: the view shows the targets, and tells of them
@@ -236,7 +240,7 @@ impl ClusterState {
 
     fn usable_by(&self, pool: PoolId, candidates: &[Candidate<'_>]) -> Vec<bool> {
         let scoped = candidates.iter().zip(in_scope(candidates, &self.scope_of(pool)));
-        scoped.map(|(candidate, is_in)| is_in && self.sites.admits(pool, &candidate.place.zone)).collect()
+        scoped.map(|(candidate, is_in)| is_in && self.placement.sites.admits(pool, &candidate.place.zone)).collect()
     }
 
     fn copies(&self, pool: PoolId, is_busy: impl Fn(&PgConfig) -> bool) -> Vec<Copies> {
@@ -252,16 +256,16 @@ impl ClusterState {
                 is_claimed: claimed.contains(&config.pg.index),
             }
         };
-        self.pgs.of_pool(pool).map(copies).collect()
+        self.placement.pgs.of_pool(pool).map(copies).collect()
     }
 
     /// The OSDs that have started and were not removed, and any other that a PG names.
     fn candidates(&self) -> Vec<Candidate<'_>> {
-        let mut candidates = Vec::with_capacity(self.osds.len());
-        for info in self.osds.values().map(|osd| &osd.value.info) {
-            let place = self.places.osds.get(&info.id).map_or_else(Cow::default, Cow::Borrowed);
+        let mut candidates = Vec::with_capacity(self.placement.osds.len());
+        for info in self.placement.osds.values().map(|osd| &osd.value.info) {
+            let place = self.placement.places.osds.get(&info.id).map_or_else(Cow::default, Cow::Borrowed);
             let exists = info.boot != BootId(0) && place.out != Some(Out::Removed);
-            if exists || self.pgs.roles(info.id).member > 0 {
+            if exists || self.placement.pgs.roles(info.id).member > 0 {
                 candidates.push(Candidate {
                     osd: info.id,
                     host: &info.host,
@@ -331,7 +335,7 @@ impl ClusterState {
         let drives = self.drives();
         let mut disks = Vec::with_capacity(candidates.len());
         for candidate @ Candidate { osd, host, place, .. } in candidates {
-            let roles = self.pgs.roles(*osd);
+            let roles = self.placement.pgs.roles(*osd);
             // A place has the number of its first OSD. A host has its name in the whole cluster, a rack in its zone.
             disks.push(Disk {
                 osd: *osd,

@@ -8,12 +8,12 @@ use crate::state::format::placement_v9::spread;
 use crate::state::{ClusterState, Outcome, not_found, wrong_state};
 use ashlar_types::control::ControlError;
 use ashlar_types::view::PgConfig;
-use ashlar_types::{OsdId, PgId, PoolId, VolumeId};
+use ashlar_types::{OsdId, PgId, PoolId};
 use std::collections::BTreeSet;
 
 impl ClusterState {
     pub(in crate::state) fn osd_abandon(&mut self, osd: OsdId, accept_data_loss: bool) -> Outcome {
-        if !self.osds.contains_key(&osd) || self.is_removed(osd) {
+        if !self.placement.osds.contains_key(&osd) || self.is_removed(osd) {
             return Err(not_found("OSD", osd));
         }
         if self.is_up(osd) {
@@ -31,7 +31,7 @@ impl ClusterState {
         }
         let without = |osds: &[OsdId]| osds.iter().copied().filter(|other| *other != osd).collect::<Vec<_>>();
         let (mut changes, mut damaged) = (Vec::new(), BTreeSet::<PoolId>::new());
-        for config in &self.pgs.of_member(osd).cloned().collect::<Vec<_>>() {
+        for config in &self.placement.pgs.of_member(osd).cloned().collect::<Vec<_>>() {
             if config.in_sync == [osd] {
                 let heir = match self.heir(config) {
                     Ok(heir) => heir,
@@ -44,7 +44,7 @@ impl ClusterState {
             }
         }
         for (pg, members, _) in &changes {
-            if !self.pgs[pg].value.is_member(members[0]) {
+            if !self.placement.pgs[pg].value.is_member(members[0]) {
                 self.give_position(*pg, members[0], Some(osd));
             }
         }
@@ -54,23 +54,6 @@ impl ClusterState {
         self.osd_remove(osd)
     }
 
-    /// For pools in which a copy that has missed barriers was declared current.
-    pub(in crate::state) fn repeat_barriers(&mut self, damaged: &BTreeSet<PoolId>) {
-        // An heir has missed barriers too: it would refuse the present stacks, and serve gateways that are fenced.
-        let volumes: Vec<VolumeId> =
-            self.backings().values().filter(|v| damaged.contains(&v.pool)).map(|v| v.id).collect();
-        for volume in volumes {
-            // The retired ids below must reach every PG.
-            self.backing_mut(volume).span = None;
-            self.raise_floor(volume, |_| {});
-        }
-        // And it would push layers that are gone to members that have retired them, which take nothing of them.
-        damaged.iter().for_each(|pool| self.retire_the_dead(*pool));
-        if self.rules().fences_deleted_volumes() {
-            damaged.iter().for_each(|pool| self.fence_the_deleted(*pool));
-        }
-    }
-
     /// An OSD that is lost has to wait for an heir that is down, and may in turn be the heir that that one waits for. So it ceases to be anybody's,
     /// and stays. `None`: it is nobody's.
     fn disinherit(&mut self, osd: OsdId) -> Option<Outcome> {
@@ -78,7 +61,7 @@ impl ClusterState {
         let without = |config: &PgConfig| {
             (config.pg, config.members.iter().copied().filter(|other| *other != osd).collect(), config.in_sync.clone())
         };
-        let changes: Vec<_> = self.pgs.of_member(osd).filter(is_heir).map(without).collect();
+        let changes: Vec<_> = self.placement.pgs.of_member(osd).filter(is_heir).map(without).collect();
         (!changes.is_empty()).then(|| {
             self.pgs_set_members(changes);
             self.done()
@@ -87,12 +70,18 @@ impl ClusterState {
 
     fn undecodable_without(&self, osd: OsdId) -> Vec<PgId> {
         let is_needed = |c: &&PgConfig| c.is_in_sync(osd) && c.in_sync.len() <= self.in_sync_min(c.pg.pool);
-        self.pgs.of_member(osd).filter(|c| self.coding(c.pg).is_some()).filter(is_needed).map(|c| c.pg).collect()
+        self.placement
+            .pgs
+            .of_member(osd)
+            .filter(|c| self.coding(c.pg).is_some())
+            .filter(is_needed)
+            .map(|c| c.pg)
+            .collect()
     }
 
     /// Says what it would cost to insist.
     fn refusal_for(&self, osd: OsdId, undecodable: &[PgId]) -> ControlError {
-        let is_last = undecodable.iter().any(|pg| self.pgs[pg].value.in_sync == [osd]);
+        let is_last = undecodable.iter().any(|pg| self.placement.pgs[pg].value.in_sync == [osd]);
         let worse = if is_last {
             "; where this OSD was the last in sync, reads may return older data or zeroes instead"
         } else {
@@ -111,7 +100,8 @@ impl ClusterState {
 
     /// Outdated shards are worth nothing until a PG has too few others.
     fn check_not_last_resort(&self, osd: OsdId) -> Result<(), ControlError> {
-        let waiting: Vec<PgId> = self.pgs.of_member(osd).filter(|c| self.waits_for_shards(c)).map(|c| c.pg).collect();
+        let waiting: Vec<PgId> =
+            self.placement.pgs.of_member(osd).filter(|c| self.waits_for_shards(c)).map(|c| c.pg).collect();
         if waiting.is_empty() {
             return Ok(());
         }
@@ -130,8 +120,8 @@ impl ClusterState {
         let depends = |config: &&PgConfig| {
             !config.in_sync.iter().any(|member| self.is_up(*member)) && self.complete_members(config.pg).eq([osd])
         };
-        let waiting: Vec<PgId> = self.pgs.of_member(osd).filter(depends).map(|config| config.pg).collect();
-        let Some(other) = waiting.first().map(|pg| self.pgs[pg].value.in_sync[0]) else { return Ok(()) };
+        let waiting: Vec<PgId> = self.placement.pgs.of_member(osd).filter(depends).map(|config| config.pg).collect();
+        let Some(other) = waiting.first().map(|pg| self.placement.pgs[pg].value.in_sync[0]) else { return Ok(()) };
         Err(wrong_state(format!(
             "{osd} has every acknowledged write of {} placement groups whose other complete copies are down; start it \
              or {other}. If its disk is permanently lost, `ashlar osd remove {} --force --accept-data-loss` discards \
@@ -161,7 +151,7 @@ impl ClusterState {
     }
 
     fn part_of_pools(&self, pgs: &[PgId]) -> String {
-        let parts = self.pools.values().map(|pool| &pool.value.info).filter_map(|pool| {
+        let parts = self.placement.pools.values().map(|pool| &pool.value.info).filter_map(|pool| {
             let percent = (pgs.iter().filter(|pg| pg.pool == pool.id).count() * 100).div_ceil(pool.pg_count as usize);
             (percent > 0).then(|| format!("about {percent} % of every volume and snapshot in pool {}", pool.name))
         });
@@ -170,7 +160,7 @@ impl ClusterState {
 
     /// Refuses where the OSD has the last in-sync copy of anything, and says what it would cost to insist.
     pub(in crate::state) fn check_not_last(&self, osd: OsdId) -> Result<(), ControlError> {
-        let last: Vec<PgId> = self.pgs.of_member(osd).filter(|c| c.in_sync == [osd]).map(|c| c.pg).collect();
+        let last: Vec<PgId> = self.placement.pgs.of_member(osd).filter(|c| c.in_sync == [osd]).map(|c| c.pg).collect();
         if last.is_empty() {
             return Ok(());
         }
@@ -195,7 +185,7 @@ impl ClusterState {
     /// Who has the best of what is left of a PG: the member that was in sync last, else any, else an OSD with nothing.
     fn heir(&self, config: &PgConfig) -> Result<OsdId, ControlError> {
         let pg = config.pg;
-        let runner_up = self.recovery.runners_up.get(&pg).copied().filter(|osd| config.is_member(*osd));
+        let runner_up = self.placement.recovery.runners_up.get(&pg).copied().filter(|osd| config.is_member(*osd));
         let complete = self.best_complete_copy(pg).map(|(osd, _)| osd);
         match complete.or(runner_up).or_else(|| config.joining().min_by_key(|osd| !self.is_up(*osd))) {
             Some(heir) if self.is_up(heir) => Ok(heir),
@@ -214,11 +204,11 @@ impl ClusterState {
 
     /// A PG is about to have these members in sync.
     pub(in crate::state) fn note_runner_up(&mut self, pg: PgId, in_sync: &[OsdId]) {
-        let left = self.pgs[&pg].value.in_sync.iter().copied().find(|osd| !in_sync.contains(osd));
+        let left = self.placement.pgs[&pg].value.in_sync.iter().copied().find(|osd| !in_sync.contains(osd));
         if in_sync.len() > 1 {
-            self.recovery.runners_up.remove(&pg);
+            self.placement.recovery.runners_up.remove(&pg);
         } else if let Some(left) = left {
-            self.recovery.runners_up.insert(pg, left);
+            self.placement.recovery.runners_up.insert(pg, left);
         }
     }
 }

@@ -9,12 +9,12 @@ use std::collections::BTreeSet;
 
 impl ClusterState {
     pub(crate) fn hardware_of(&self, osd: OsdId) -> Option<&Hardware> {
-        self.osds.get(&osd)?.value.hardware.as_ref()
+        self.placement.osds.get(&osd)?.value.hardware.as_ref()
     }
 
     /// The OSDs that have reported their drives and were not removed, each with its host.
     pub(crate) fn hardware(&self) -> impl Iterator<Item = (OsdId, &str, &Hardware)> {
-        let records = self.osds.values().map(|osd| &osd.value);
+        let records = self.placement.osds.values().map(|osd| &osd.value);
         let reported = records.filter_map(|osd| Some((osd.info.id, osd.info.host.as_str(), osd.hardware.as_ref()?)));
         reported.filter(|(osd, ..)| !self.is_removed(*osd))
     }
@@ -25,7 +25,7 @@ impl ClusterState {
 
     /// A late report must not replace the drives of a newer process.
     pub(in crate::state) fn osd_hardware_found(&mut self, osd: OsdId, hardware: Hardware) -> Outcome {
-        if !self.osds.contains_key(&osd) || self.hardware_of(osd).is_some() {
+        if !self.placement.osds.contains_key(&osd) || self.hardware_of(osd).is_some() {
             return self.unchanged();
         }
         self.set_hardware(osd, hardware, false);
@@ -39,8 +39,8 @@ impl ClusterState {
             return;
         }
         let class = hardware.kind.and_then(|kind| Name::new(kind.word()).ok());
-        let is_safe = is_first_start || self.pools.values().all(|pool| pool.value.scope.class != class);
-        let record = &mut self.osds.get_mut(&osd).expect("the caller looked it up").value;
+        let is_safe = is_first_start || self.placement.pools.values().all(|pool| pool.value.scope.class != class);
+        let record = &mut self.placement.osds.get_mut(&osd).expect("the caller looked it up").value;
         if is_safe && record.hardware.is_none() && record.class.is_none() && !record.is_class_removed {
             record.class = class;
         }

@@ -17,7 +17,7 @@ const HOSTS_MAX: usize = 1024;
 
 impl ClusterState {
     pub(crate) fn settings(&self) -> &Settings {
-        &self.operations.value.settings
+        &self.placement.operations.value.settings
     }
 
     pub(in crate::state) fn setting_set(&mut self, change: SettingChange) -> Outcome {
@@ -28,7 +28,7 @@ impl ClusterState {
         {
             return Err(invalid("recovery_rate_min must be 1MiB to 16GiB per second; 0 derives it from each disk"));
         }
-        let mut next = self.operations.value.clone();
+        let mut next = self.placement.operations.value.clone();
         next.settings.apply(change);
         self.set_operations(next)
     }
@@ -39,7 +39,7 @@ impl ClusterState {
             return Err(invalid("maintenance lasts from 1 second to 7 days"));
         }
         let osds: BTreeSet<OsdId> = self.osds_known().filter(|osd| osd.host == host).map(|osd| osd.id).collect();
-        let mut next = self.operations.value.clone();
+        let mut next = self.placement.operations.value.clone();
         let is_new = !next.maintenance.contains_key(&host);
         if is_new && next.maintenance.len() >= HOSTS_MAX {
             return Err(limit(format!("at most {HOSTS_MAX} hosts can be in maintenance")));
@@ -57,19 +57,19 @@ impl ClusterState {
 
     /// Primaries return with the next [`crate::state::Command::Rebalance`].
     pub(in crate::state) fn maintenance_exit(&mut self, host: &str) -> Outcome {
-        let mut next = self.operations.value.clone();
+        let mut next = self.placement.operations.value.clone();
         next.maintenance.remove(host);
         self.set_operations(next)
     }
 
     pub(in crate::state) fn is_in_maintenance(&self, osd: OsdId) -> bool {
-        let hosts = &self.operations.value.maintenance;
-        !hosts.is_empty() && self.osds.get(&osd).is_some_and(|osd| hosts.contains_key(&osd.value.info.host))
+        let hosts = &self.placement.operations.value.maintenance;
+        !hosts.is_empty() && self.placement.osds.get(&osd).is_some_and(|osd| hosts.contains_key(&osd.value.info.host))
     }
 
     /// Whether a maintenance has expired, or a scrub window has opened or closed, without the state showing it.
     pub(crate) fn is_behind_clock(&self, now: u64) -> bool {
-        self.operations_at(now) != self.operations.value
+        self.operations_at(now) != self.placement.operations.value
     }
 
     pub(in crate::state) fn clock_reached(&mut self, now: u64) -> Outcome {
@@ -77,7 +77,7 @@ impl ClusterState {
     }
 
     fn operations_at(&self, now: u64) -> Operations {
-        let mut next = self.operations.value.clone();
+        let mut next = self.placement.operations.value.clone();
         next.maintenance.retain(|_, expiry| now < *expiry);
         next.is_scrub_window_closed = !next.settings.window_of_scrub(false).contains(now);
         next.is_deep_scrub_window_closed = !next.settings.window_of_scrub(true).contains(now);
@@ -85,11 +85,11 @@ impl ClusterState {
     }
 
     fn set_operations(&mut self, next: Operations) -> Outcome {
-        if next == self.operations.value {
+        if next == self.placement.operations.value {
             return self.unchanged();
         }
-        self.operations.modified = self.touch_view();
-        self.operations.value = next;
+        self.placement.operations.modified = self.touch_view();
+        self.placement.operations.value = next;
         self.done()
     }
 
@@ -99,7 +99,7 @@ impl ClusterState {
     }
 
     fn check_a_site_stays(&self, host: &str, osds: &BTreeSet<OsdId>) -> Result<(), ControlError> {
-        let configs = osds.iter().flat_map(|osd| self.pgs.of_member(*osd));
+        let configs = osds.iter().flat_map(|osd| self.placement.pgs.of_member(*osd));
         let pools: BTreeSet<_> = configs.map(|config| config.pg.pool).collect();
         match pools.into_iter().find(|pool| self.loses_complete_site(*pool, |osd| self.keeps_running(osd, osds))) {
             None => Ok(()),
@@ -107,7 +107,7 @@ impl ClusterState {
                 "cannot put {host} into maintenance: data in pool {} would become unavailable, because neither site \
                  would have all of it; end any maintenance in the other site, and wait until `ashlar site status` \
                  shows that site as ok",
-                self.pools[&pool].value.info.name
+                self.placement.pools[&pool].value.info.name
             ))),
         }
     }
@@ -116,7 +116,7 @@ impl ClusterState {
         let stays = |osd: &&OsdId| self.keeps_running(**osd, osds);
         let left = |config: &PgConfig| config.in_sync.iter().filter(stays).count();
         let needed = |config: &PgConfig| self.in_sync_min(config.pg.pool).max(config.min_size.into());
-        let mut configs = osds.iter().flat_map(|osd| self.pgs.of_member(*osd));
+        let mut configs = osds.iter().flat_map(|osd| self.placement.pgs.of_member(*osd));
         let Some(config) = configs.find(|config| left(config) < needed(config)) else { return Ok(()) };
 
         let elsewhere = || config.members.iter().filter(|osd| !osds.contains(osd));
@@ -128,14 +128,14 @@ impl ClusterState {
                 None => "the pool needs more replicas on other hosts".to_owned(),
             }
         } else if let Some(other) = elsewhere().find(|osd| self.is_in_maintenance(**osd)) {
-            format!("end the maintenance of {} first", self.osds[other].value.info.host)
+            format!("end the maintenance of {} first", self.placement.osds[other].value.info.host)
         } else {
             "wait until `ashlar status` shows that the other OSDs are up and in sync".to_owned()
         };
         Err(wrong_state(format!(
             "cannot put {host} into maintenance: data in pool {} would become unavailable, because {} would have {} \
              of the {} in-sync OSDs that it needs; {advice}",
-            self.pools[&config.pg.pool].value.info.name,
+            self.placement.pools[&config.pg.pool].value.info.name,
             config.pg,
             left(config),
             needed(config),

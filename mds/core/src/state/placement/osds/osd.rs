@@ -37,7 +37,7 @@ impl OsdRecord {
 impl ClusterState {
     pub(in crate::state) fn osd_create(&mut self, host: String) -> Outcome {
         check_text("the host's name", &host, false)?;
-        if self.osds.len() >= OSDS_MAX {
+        if self.placement.osds.len() >= OSDS_MAX {
             return Err(limit(format!("the cluster has reached the limit of {OSDS_MAX} OSDs")));
         }
         let id = OsdId(self.next.osd);
@@ -45,7 +45,7 @@ impl ClusterState {
         let modified = self.touch_view();
         let info = OsdInfo { id, boot: BootId(0), up: false, address: String::new(), host, capacity: 0 };
         let value = OsdRecord::new(info, false, BTreeSet::new());
-        self.osds.insert(id, Revised { modified, value });
+        self.placement.osds.insert(id, Revised { modified, value });
         Ok(ControlReply::OsdCreated { osd: id, cluster: self.cluster })
     }
 
@@ -54,7 +54,7 @@ impl ClusterState {
         let info =
             OsdInfo { id: osd, boot: BootId(0), up: false, address: String::new(), host: String::new(), capacity: 0 };
         let value = OsdRecord::new(info, true, BTreeSet::new());
-        self.osds.entry(osd).or_insert(Revised { modified: self.view_revision, value }).value.stopped = true;
+        self.placement.osds.entry(osd).or_insert(Revised { modified: self.view_revision, value }).value.stopped = true;
         self.next.osd = self.next.osd.max(osd.0 + 1);
         self.set_up(osd, false);
     }
@@ -63,7 +63,7 @@ impl ClusterState {
         let (osd, boot) = (process.osd, process.boot);
         check_text("the OSD's address", &process.address, false)?;
         check_text("the host's name", &process.host, false)?;
-        let record = &self.osds.get(&osd).ok_or_else(|| not_found("OSD", osd))?.value;
+        let record = &self.placement.osds.get(&osd).ok_or_else(|| not_found("OSD", osd))?.value;
         check_boot(record, boot)?;
         let was = &record.info;
         if self.is_removed(osd) {
@@ -80,7 +80,7 @@ impl ClusterState {
     pub(in crate::state) fn osd_register(&mut self, process: OsdProcess) -> Outcome {
         self.check_registration(&process)?;
         let OsdProcess { osd, boot, address, host, capacity } = process;
-        let was = &self.osds[&osd].value.info;
+        let was = &self.placement.osds[&osd].value.info;
         let info = OsdInfo { id: osd, boot, up: true, address, host, capacity };
         if *was == info {
             return self.unchanged();
@@ -88,7 +88,7 @@ impl ClusterState {
         let has_moved = was.host != info.host || was.capacity != info.capacity;
         let (old_boot, was_up) = (was.boot, was.up);
         let modified = self.touch_view();
-        let record = self.osds.get_mut(&osd).expect("looked up above");
+        let record = self.placement.osds.get_mut(&osd).expect("looked up above");
         record.modified = modified;
         record.value.info = info;
         if old_boot != boot {
@@ -109,7 +109,7 @@ impl ClusterState {
     }
 
     pub(in crate::state) fn osd_stopping(&mut self, osd: OsdId, boot: BootId) -> Outcome {
-        let record = self.osds.get_mut(&osd).ok_or_else(|| not_found("OSD", osd))?;
+        let record = self.placement.osds.get_mut(&osd).ok_or_else(|| not_found("OSD", osd))?;
         check_boot(&record.value, boot)?;
         if record.value.info.boot != boot {
             return Err(invalid(format!("{osd} has never started as {boot}")));
@@ -129,7 +129,7 @@ impl ClusterState {
     }
 
     pub(in crate::state) fn osd_up(&mut self, osd: OsdId, boot: BootId) -> Outcome {
-        let stopped = self.osds.get(&osd).is_none_or(|o| o.value.stopped);
+        let stopped = self.placement.osds.get(&osd).is_none_or(|o| o.value.stopped);
         if !self.is_present(osd, boot) || self.is_up(osd) || stopped {
             return self.unchanged();
         }
@@ -142,39 +142,39 @@ impl ClusterState {
 
     /// Whether `boot` is the process that is taken to be the OSD's present one.
     pub(crate) fn is_present(&self, osd: OsdId, boot: BootId) -> bool {
-        boot != BootId(0) && self.osds.get(&osd).is_some_and(|o| o.value.info.boot == boot)
+        boot != BootId(0) && self.placement.osds.get(&osd).is_some_and(|o| o.value.info.boot == boot)
     }
 
     pub(crate) fn is_up(&self, osd: OsdId) -> bool {
-        self.osds.get(&osd).is_some_and(|o| o.value.info.up)
+        self.placement.osds.get(&osd).is_some_and(|o| o.value.info.up)
     }
 
     /// Whether a heartbeat of its present process would make it up again.
     pub(crate) fn can_be_up_again(&self, osd: OsdId) -> bool {
-        self.osds.get(&osd).is_some_and(|o| !o.value.info.up && !o.value.stopped)
+        self.placement.osds.get(&osd).is_some_and(|o| !o.value.info.up && !o.value.stopped)
     }
 
     /// The OSDs that are up, with their processes.
     pub(crate) fn osds_up(&self) -> impl Iterator<Item = (OsdId, BootId)> + '_ {
-        self.osds.values().map(|o| &o.value.info).filter(|o| o.up).map(|o| (o.id, o.boot))
+        self.placement.osds.values().map(|o| &o.value.info).filter(|o| o.up).map(|o| (o.id, o.boot))
     }
 
     pub(crate) fn osd_count(&self) -> usize {
-        self.osds.len()
+        self.placement.osds.len()
     }
 
     /// The OSDs that have started and were not removed.
     pub(crate) fn osds_known(&self) -> impl Iterator<Item = &OsdInfo> {
-        self.osds.values().map(|o| &o.value.info).filter(|o| o.boot != BootId(0) && !self.is_removed(o.id))
+        self.placement.osds.values().map(|o| &o.value.info).filter(|o| o.boot != BootId(0) && !self.is_removed(o.id))
     }
 
     pub(in crate::state) fn boot_of(&self, osd: OsdId) -> BootId {
-        self.osds.get(&osd).map_or(BootId(0), |o| o.value.info.boot)
+        self.placement.osds.get(&osd).map_or(BootId(0), |o| o.value.info.boot)
     }
 
     fn set_up(&mut self, osd: OsdId, up: bool) {
         let modified = self.touch_view();
-        let record = self.osds.get_mut(&osd).expect("the caller looked it up");
+        let record = self.placement.osds.get_mut(&osd).expect("the caller looked it up");
         record.modified = modified;
         record.value.info.up = up;
     }

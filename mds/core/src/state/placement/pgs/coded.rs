@@ -39,7 +39,7 @@ impl ClusterState {
     }
 
     pub(in crate::state) fn coding(&self, pg: PgId) -> Option<&Coding> {
-        self.codings.pgs.get(&pg).map(|coding| &coding.value)
+        self.placement.codings.pgs.get(&pg).map(|coding| &coding.value)
     }
 
     /// `None`: it is replicated.
@@ -54,16 +54,16 @@ impl ClusterState {
 
     /// What so many bytes of a volume take of all disks together.
     pub(in crate::state) fn raw_bytes(&self, pool: PoolId, bytes: u64) -> u64 {
-        scale(bytes, self.pools[&pool].value.info.replicas.into(), self.in_sync_min(pool) as u64)
+        scale(bytes, self.placement.pools[&pool].value.info.replicas.into(), self.in_sync_min(pool) as u64)
     }
 
     /// The other way round.
     pub(in crate::state) fn usable_bytes(&self, pool: PoolId, raw: u64) -> u64 {
-        scale(raw, self.in_sync_min(pool) as u64, self.pools[&pool].value.info.replicas.into())
+        scale(raw, self.in_sync_min(pool) as u64, self.placement.pools[&pool].value.info.replicas.into())
     }
 
     pub(in crate::state) fn codings_since(&self, revision: Revision) -> BTreeMap<PgId, Coding> {
-        let Codings { pgs, modified } = &self.codings;
+        let Codings { pgs, modified } = &self.placement.codings;
         if *modified > revision { changed(pgs, revision, Coding::clone) } else { BTreeMap::new() }
     }
 
@@ -71,14 +71,14 @@ impl ClusterState {
     pub(in crate::state) fn set_coding(&mut self, pg: PgId, value: Coding) {
         if self.coding(pg) != Some(&value) {
             let modified = self.touch_view();
-            self.codings.pgs.insert(pg, Revised { modified, value });
-            self.codings.modified = modified;
+            self.placement.codings.pgs.insert(pg, Revised { modified, value });
+            self.placement.codings.modified = modified;
         }
     }
 
     #[cfg(test)]
     pub(in crate::state) fn salvaged_pgs(&self) -> Vec<PgId> {
-        self.codings.pgs.iter().filter(|(_, coding)| coding.value.is_salvaged).map(|(pg, _)| *pg).collect()
+        self.placement.codings.pgs.iter().filter(|(_, coding)| coding.value.is_salvaged).map(|(pg, _)| *pg).collect()
     }
 
     pub(in crate::state) fn set_salvaged(&mut self, pg: PgId, is_salvaged: bool) {
@@ -99,7 +99,7 @@ impl ClusterState {
 
     /// Whether a move would take a member out of a PG that is salvaged before it has joined with what it has.
     pub(in crate::state) fn drops_last_resort(&self, next: &PgMove) -> bool {
-        let is_joining = |osd: OsdId| self.is_up(osd) && !self.pgs[&next.pg].value.is_in_sync(osd);
+        let is_joining = |osd: OsdId| self.is_up(osd) && !self.placement.pgs[&next.pg].value.is_in_sync(osd);
         self.coding(next.pg).is_some_and(|coding| coding.is_salvaged) && next.from.is_some_and(is_joining)
     }
 
@@ -172,7 +172,7 @@ impl ClusterState {
 
     /// The code is in every stripe that was ever written.
     pub(in crate::state) fn check_code_stays(&self, pool: PoolId, replicas: Option<u8>) -> Result<(), ControlError> {
-        let name = &self.pools[&pool].value.info.name;
+        let name = &self.placement.pools[&pool].value.info.name;
         match self.code_of(pool).filter(|code| replicas.is_some_and(|replicas| replicas != code.shards())) {
             None => Ok(()),
             Some(code) => Err(invalid(format!(

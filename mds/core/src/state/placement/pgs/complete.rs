@@ -23,22 +23,22 @@ pub(in crate::state) struct CompleteCopy {
 impl ClusterState {
     /// The members of the PG that are out of sync and have every acknowledged write.
     pub fn complete_members(&self, pg: PgId) -> impl Iterator<Item = OsdId> + '_ {
-        self.complete.get(&pg).into_iter().flat_map(|copies| copies.keys().copied())
+        self.placement.complete.get(&pg).into_iter().flat_map(|copies| copies.keys().copied())
     }
 
     /// The complete member that is best placed to take over.
     pub(in crate::state) fn best_complete_copy(&self, pg: PgId) -> Option<(OsdId, CompleteCopy)> {
-        let copies = self.complete.get(&pg)?.iter().map(|(osd, copy)| (*osd, *copy));
+        let copies = self.placement.complete.get(&pg)?.iter().map(|(osd, copy)| (*osd, *copy));
         copies.min_by_key(|(osd, copy)| (copy.is_ambiguous, !self.is_up(*osd)))
     }
 
     /// Whether this member is elected once it offers its copy, as far as the state can tell.
     pub fn is_electable(&self, pg: PgId, osd: OsdId) -> bool {
-        let Some(copy) = self.complete.get(&pg).and_then(|copies| copies.get(&osd)) else { return false };
+        let Some(copy) = self.placement.complete.get(&pg).and_then(|copies| copies.get(&osd)) else { return false };
         // Without a volume, no barrier could tell the member which layers were deleted.
         let can_catch_up = || self.backings().values().any(|backing| backing.pool == pg.pool);
         self.is_up(osd)
-            && !self.pgs[&pg].value.in_sync.iter().any(|member| self.is_up(*member))
+            && !self.placement.pgs[&pg].value.in_sync.iter().any(|member| self.is_up(*member))
             && !self.awaits_complete_site(pg.pool, osd, |_| false)
             && !copy.is_ambiguous
             && (!copy.has_missed_barrier || can_catch_up())
@@ -52,29 +52,30 @@ impl ClusterState {
             return BTreeSet::new();
         }
         // A member that leaves while it is up may be damaged or outdated.
-        let down = self.pgs[&pg].value.in_sync.iter().copied().filter(|osd| !self.is_up(*osd) && !is_writable);
+        let down =
+            self.placement.pgs[&pg].value.in_sync.iter().copied().filter(|osd| !self.is_up(*osd) && !is_writable);
         self.complete_members(pg).chain(down).filter(|osd| !in_sync.contains(osd)).collect()
     }
 
     /// Records the complete members of the PG's next configuration.
     pub(super) fn note_complete(&mut self, next: &PgConfig, members: &BTreeSet<OsdId>) {
-        let before = self.complete.remove(&next.pg).unwrap_or_default();
+        let before = self.placement.complete.remove(&next.pg).unwrap_or_default();
         let new = CompleteCopy { left_at: next.epoch, has_missed_barrier: false, is_ambiguous: false };
         let copies: BTreeMap<_, _> = members.iter().map(|osd| (*osd, *before.get(osd).unwrap_or(&new))).collect();
         if !copies.is_empty() {
-            self.complete.insert(next.pg, copies);
+            self.placement.complete.insert(next.pg, copies);
         }
     }
 
     pub(in crate::state) fn note_barrier_passed(&mut self, pgs: &[PgId]) {
         for pg in pgs {
-            let copies = self.complete.get_mut(pg).into_iter().flat_map(BTreeMap::values_mut);
+            let copies = self.placement.complete.get_mut(pg).into_iter().flat_map(BTreeMap::values_mut);
             copies.for_each(|copy| copy.has_missed_barrier = true);
         }
     }
 
     pub(in crate::state) fn has_complete_members(&self, pool: PoolId) -> bool {
-        self.complete.range(PgId { pool, index: 0 }..).next().is_some_and(|(pg, _)| pg.pool == pool)
+        self.placement.complete.range(PgId { pool, index: 0 }..).next().is_some_and(|(pg, _)| pg.pool == pool)
     }
 
     pub(in crate::state) fn copy_offer(&mut self, offer: &CopyOffer) -> Outcome {
@@ -96,7 +97,8 @@ impl ClusterState {
             }
         }
         // A report of the former primary may still be on its way, and must not count for the new one.
-        let pending = self.barriers.values().filter(|barrier| barrier.pgs.iter().any(|pg| elected.contains(pg)));
+        let pending =
+            self.volumes.barriers().values().filter(|barrier| barrier.pgs.iter().any(|pg| elected.contains(pg)));
         for volume in pending.map(|barrier| barrier.volume).collect::<Vec<_>>() {
             self.raise_floor(volume, |_| {});
         }
@@ -106,7 +108,7 @@ impl ClusterState {
 
     /// Corrects the record of a complete member by what that has found on its disk.
     fn examine(&mut self, osd: OsdId, offered: &OfferedCopy) -> Option<CompleteCopy> {
-        let copies = self.complete.get_mut(&offered.pg)?;
+        let copies = self.placement.complete.get_mut(&offered.pg)?;
         let copy = copies.get_mut(&osd)?;
         if offered.promised < copy.left_at {
             copy.is_ambiguous = copy.has_missed_barrier && offered.has_undecided;
@@ -114,14 +116,14 @@ impl ClusterState {
         }
         copies.remove(&osd);
         if copies.is_empty() {
-            self.complete.remove(&offered.pg);
+            self.placement.complete.remove(&offered.pg);
         }
         None
     }
 
     pub(in crate::state) fn assert_complete(&self) {
-        for (pg, copies) in &self.complete {
-            let config = &self.pgs.get(pg).expect("R26: a PG with complete members exists").value;
+        for (pg, copies) in &self.placement.complete {
+            let config = &self.placement.pgs.get(pg).expect("R26: a PG with complete members exists").value;
             let is_writable = config.primary.is_some() && config.in_sync.len() >= usize::from(config.min_size);
             assert!(
                 !copies.is_empty() && !is_writable,

@@ -45,7 +45,7 @@ impl Wanted {
 impl ClusterState {
     /// The PG's configuration, if it still has this epoch.
     pub(in crate::state) fn config_at(&self, pg: PgId, epoch: Epoch) -> Result<&PgConfig, ControlError> {
-        let config = &self.pgs.get(&pg).ok_or_else(|| not_found("placement group", pg))?.value;
+        let config = &self.placement.pgs.get(&pg).ok_or_else(|| not_found("placement group", pg))?.value;
         if config.epoch != epoch {
             return Err(ControlError::WrongEpoch { pg, request: epoch, current: config.epoch });
         }
@@ -116,7 +116,7 @@ impl ClusterState {
     /// member contributes nothing (R8), its primary sees the new boot in the view.
     pub(in crate::state) fn pgs_on_new_boot(&mut self, osd: OsdId) {
         for pg in self.pgs_in_sync_at(osd) {
-            let config = &self.pgs[&pg].value;
+            let config = &self.placement.pgs[&pg].value;
             let wanted = Wanted::of(config, self.survivors(config));
             self.reconfigure(pg, Wanted { avoid: Some(osd), next_epoch: true, ..wanted });
         }
@@ -126,7 +126,7 @@ impl ClusterState {
     /// A process is back that was taken for dead, with all it knew: it takes over where nobody else can.
     pub(in crate::state) fn pgs_on_up_again(&mut self, osd: OsdId) {
         for pg in self.pgs_in_sync_at(osd) {
-            let config = &self.pgs[&pg].value;
+            let config = &self.placement.pgs[&pg].value;
             let wanted = Wanted::of(config, self.survivors(config));
             self.reconfigure(pg, wanted);
         }
@@ -139,7 +139,7 @@ impl ClusterState {
             self.is_stretched(c.pg.pool) && !c.is_in_sync(osd) && c.epoch.0 < Epoch::MAX.0 - EPOCHS_RESERVED
         };
         let changes: Vec<_> =
-            self.pgs.of_member(osd).filter(joins).map(|c| (c.pg, Wanted::of(c, c.in_sync.clone()))).collect();
+            self.placement.pgs.of_member(osd).filter(joins).map(|c| (c.pg, Wanted::of(c, c.in_sync.clone()))).collect();
         for (pg, wanted) in changes {
             self.reconfigure(pg, Wanted { goes_home: true, ..wanted });
         }
@@ -148,7 +148,7 @@ impl ClusterState {
     /// R22: these OSDs are cut off from OSDs in another zone.
     pub(super) fn pgs_on_site_cut(&mut self, osds: &BTreeSet<OsdId>) {
         let Some(winner) = osds.first().and_then(|_| self.winning_site()) else { return };
-        let configs = osds.iter().flat_map(|osd| self.pgs.of_member(*osd));
+        let configs = osds.iter().flat_map(|osd| self.placement.pgs.of_member(*osd));
         let changes: BTreeMap<_, _> =
             configs.filter_map(|c| Some((c.pg, Wanted::of(c, self.winning_half(c, winner)?)))).collect();
         for (pg, wanted) in changes {
@@ -158,7 +158,7 @@ impl ClusterState {
 
     /// Gives a primary to the PGs that R21 no longer keeps waiting. Returns whether any has changed.
     pub(in crate::state) fn resume_waiting_pgs(&mut self, pool: PoolId) -> bool {
-        let waiting = self.pgs.of_pool(pool).filter(|config| config.primary.is_none());
+        let waiting = self.placement.pgs.of_pool(pool).filter(|config| config.primary.is_none());
         let changes: Vec<_> = waiting.map(|config| (config.pg, Wanted::of(config, self.survivors(config)))).collect();
         let mut has_changed = false;
         for (pg, wanted) in changes {
@@ -169,7 +169,7 @@ impl ClusterState {
 
     /// R21: the PG goes on without the complete site's copies, if they have failed and their site has not.
     pub(super) fn give_up_complete_site(&mut self, pg: PgId, survivor: OsdId) {
-        let config = &self.pgs[&pg].value;
+        let config = &self.placement.pgs[&pg].value;
         if self.is_stretched(pg.pool) && !self.awaits_complete_site(pg.pool, survivor, |_| false) {
             let wanted = Wanted::of(config, self.those_up_or_none(&config.in_sync));
             self.reconfigure(pg, wanted);
@@ -178,18 +178,18 @@ impl ClusterState {
 
     /// R26: a complete member takes the place of the in-sync members, which are all down.
     pub(super) fn elect(&mut self, pg: PgId, osd: OsdId) {
-        let wanted = Wanted::of(&self.pgs[&pg].value, vec![osd]);
+        let wanted = Wanted::of(&self.placement.pgs[&pg].value, vec![osd]);
         self.reconfigure(pg, wanted);
     }
 
     /// `osd` is down: it leaves `in_sync` where somebody else remains (R2), and leads nothing.
     pub(in crate::state) fn pgs_on_down(&mut self, osd: OsdId) {
         for pg in self.pgs_in_sync_at(osd) {
-            let mut in_sync = self.pgs[&pg].value.in_sync.clone();
+            let mut in_sync = self.placement.pgs[&pg].value.in_sync.clone();
             if in_sync.iter().any(|m| self.is_up(*m)) {
                 in_sync.retain(|m| *m != osd);
             }
-            let config = &self.pgs[&pg].value;
+            let config = &self.placement.pgs[&pg].value;
             let wanted = Wanted::of(config, self.keeping_complete_site(config, in_sync));
             self.reconfigure(pg, wanted);
         }
@@ -202,7 +202,7 @@ impl ClusterState {
                 |primary| c.in_sync.iter().any(|m| self.handicap(*m, &c.members) < self.handicap(primary, &c.members));
             c.epoch.0 < Epoch::MAX.0 - EPOCHS_RESERVED && c.primary.is_some_and(is_better)
         };
-        let unfit = osds.iter().flat_map(|osd| self.pgs.of_member(*osd)).filter(is_unfit);
+        let unfit = osds.iter().flat_map(|osd| self.placement.pgs.of_member(*osd)).filter(is_unfit);
         let changes: BTreeMap<_, _> = unfit.map(|c| (c.pg, Wanted::of(c, c.in_sync.clone()))).collect();
         for (pg, wanted) in changes {
             self.reconfigure(pg, wanted);
@@ -212,7 +212,7 @@ impl ClusterState {
     /// The member has to join again; with `is_rebuilt` it first drops what it has. The caller has checked that the
     /// PG can do without it.
     pub(in crate::state) fn take_out_of_sync(&mut self, pg: PgId, osd: OsdId, is_rebuilt: bool) {
-        let config = &self.pgs[&pg].value;
+        let config = &self.placement.pgs[&pg].value;
         let in_sync = config.in_sync.iter().copied().filter(|member| *member != osd).collect();
         // Also for a joining member: a proposal to add it may be on its way.
         self.reconfigure(pg, Wanted { next_epoch: true, excluded: Some(osd), ..Wanted::of(config, in_sync) });
@@ -227,14 +227,14 @@ impl ClusterState {
             let mut leaving = self.leaving(pg);
             leaving.retain(|osd| self.successor(pg, *osd).is_some_and(|successor| members.contains(&successor)));
             self.note_members(pg, leaving, None, modified);
-            let wanted = Wanted { members, ..Wanted::of(&self.pgs[&pg].value, in_sync) };
+            let wanted = Wanted { members, ..Wanted::of(&self.placement.pgs[&pg].value, in_sync) };
             self.reconfigure(pg, wanted);
         }
     }
 
     /// When the configuration of any PG has changed last.
     pub(crate) fn pgs_revision(&self) -> Revision {
-        self.pgs.modified()
+        self.placement.pgs.modified()
     }
 
     /// PGs whose members are all in sync but whose primary is not the one that placement meant, with their epochs. Restarts
@@ -246,14 +246,14 @@ impl ClusterState {
                 primary != home && self.fittest(c.members.clone(), &c.members).contains(&home)
             })
         };
-        self.pgs.values().map(|p| &p.value).filter(whole).filter(can_go_home).map(|c| (c.pg, c.epoch))
+        self.placement.pgs.values().map(|p| &p.value).filter(whole).filter(can_go_home).map(|c| (c.pg, c.epoch))
     }
 
     pub(in crate::state) fn rebalance(&mut self, pgs: &[(PgId, Epoch)]) -> Outcome {
         let wanted: BTreeMap<PgId, Epoch> = pgs.iter().copied().collect();
         let present: Vec<_> = self.out_of_place().filter(|(pg, epoch)| wanted.get(pg) == Some(epoch)).collect();
         for (pg, _) in &present {
-            let config = &self.pgs[pg].value;
+            let config = &self.placement.pgs[pg].value;
             let wanted = Wanted { goes_home: true, ..Wanted::of(config, config.in_sync.clone()) };
             self.reconfigure(*pg, wanted);
         }
@@ -277,7 +277,7 @@ impl ClusterState {
 
     /// A PG gets a member, is to give one up, or both. Says whether it does.
     pub(in crate::state) fn exchange(&mut self, pg: PgId, from: Option<OsdId>, to: Option<OsdId>) -> bool {
-        let config = &self.pgs[&pg].value;
+        let config = &self.placement.pgs[&pg].value;
         if config.epoch.0 >= Epoch::MAX.0 - EPOCHS_RESERVED {
             return false;
         }
@@ -298,11 +298,11 @@ impl ClusterState {
 
     /// R12: gives the PGs their pool's `min_size`, except those that have too few members in sync for a higher one.
     pub(in crate::state) fn pgs_follow_min_size(&mut self, pool: PoolId) {
-        let target = self.pools[&pool].value.info.min_size;
+        let target = self.placement.pools[&pool].value.info.min_size;
         let is_due = |c: &&PgConfig| c.min_size > target || (c.min_size < target && c.in_sync.len() >= target.into());
-        let due: Vec<PgId> = self.pgs.of_pool(pool).filter(is_due).map(|config| config.pg).collect();
+        let due: Vec<PgId> = self.placement.pgs.of_pool(pool).filter(is_due).map(|config| config.pg).collect();
         for pg in due {
-            let config = &self.pgs[&pg].value;
+            let config = &self.placement.pgs[&pg].value;
             let wanted = Wanted { next_epoch: true, ..Wanted::of(config, config.in_sync.clone()) };
             self.reconfigure(pg, Wanted { min_size: target, ..wanted });
         }
@@ -317,7 +317,7 @@ impl ClusterState {
         if leaving.is_empty() || (staying == 0 && !is_coded) {
             return;
         }
-        let is_enough = staying >= usize::from(self.pools[&pg.pool].value.info.replicas);
+        let is_enough = staying >= usize::from(self.placement.pools[&pg.pool].value.info.replicas);
         let in_sync = wanted.in_sync.clone();
         let is_replaced = |osd: OsdId| match is_coded {
             true => self.successor(pg, osd).is_some_and(|successor| in_sync.contains(&successor)),
@@ -330,14 +330,14 @@ impl ClusterState {
         wanted.members.retain(stays);
         wanted.in_sync.retain(stays);
         if wanted.members.first().copied() != first {
-            lead_evenly(pg, &mut wanted.members, |osd| self.pgs.roles(osd).home);
+            lead_evenly(pg, &mut wanted.members, |osd| self.placement.pgs.roles(osd).home);
         }
     }
 
     /// C1 in coded.rs.
     fn keep_decodable(&self, pg: PgId, wanted: &mut Wanted) {
         if let Some(coding) = self.coding(pg) {
-            let mut before = self.pgs[&pg].value.in_sync.clone();
+            let mut before = self.placement.pgs[&pg].value.in_sync.clone();
             before.retain(|osd| wanted.excluded != Some(*osd));
             wanted.in_sync = self.enough_in_sync(coding, &wanted.members, &wanted.in_sync, &before);
         }
@@ -349,7 +349,7 @@ impl ClusterState {
         let mut complete = self.complete_beside(pg, &wanted.in_sync, wanted.min_size);
         complete.retain(|osd| wanted.members.contains(osd) && wanted.excluded != Some(*osd));
         self.let_go(pg, &mut wanted, &complete);
-        let now = &self.pgs[&pg].value;
+        let now = &self.placement.pgs[&pg].value;
         let primary = self.choose_primary(now, &wanted);
         let primary_boot = primary.map_or(BootId(0), |p| self.boot_of(p));
         let same = now.in_sync == wanted.in_sync && now.primary == primary && now.primary_boot == primary_boot;
@@ -361,7 +361,7 @@ impl ClusterState {
         assert!(!wanted.in_sync.is_empty(), "R2: the last in-sync member is never removed");
         assert!(primary.is_none_or(|p| wanted.in_sync.contains(&p)), "R2: only an in-sync member is made primary");
         let Wanted { members, in_sync, min_size, .. } = wanted;
-        let target = self.pools[&pg.pool].value.info.min_size;
+        let target = self.placement.pools[&pg.pool].value.info.min_size;
         let min_size =
             if self.has_automatic_redundancy() && in_sync.len() >= target.into() { target } else { min_size };
         let value = PgConfig { pg, epoch: now.epoch.next(), members, in_sync, primary, primary_boot, min_size };
@@ -369,7 +369,7 @@ impl ClusterState {
         self.note_complete(&value, &complete);
         self.trim_coding(pg, &value.members);
         let modified = self.touch_view();
-        self.pgs.insert(pg, Revised { modified, value });
+        self.placement.pgs.insert(pg, Revised { modified, value });
         self.note_members(pg, self.leaving(pg), None, modified);
         true
     }
@@ -391,7 +391,7 @@ impl ClusterState {
             return Some(present);
         }
         home.filter(|_| self.is_stretched(now.pg.pool))
-            .or_else(|| able.into_iter().min_by_key(|osd| self.pgs.roles(*osd).primary))
+            .or_else(|| able.into_iter().min_by_key(|osd| self.placement.pgs.roles(*osd).primary))
     }
 
     /// The in-sync members that are up or that R21 keeps; all of them if none is up, since the last are never removed.
@@ -406,10 +406,14 @@ impl ClusterState {
 
     /// `in_sync` of each PG in which this OSD is in sync.
     pub(crate) fn in_sync_sets_with(&self, osd: OsdId) -> impl Iterator<Item = &[OsdId]> {
-        self.pgs.of_member(osd).filter(move |config| config.is_in_sync(osd)).map(|config| config.in_sync.as_slice())
+        self.placement
+            .pgs
+            .of_member(osd)
+            .filter(move |config| config.is_in_sync(osd))
+            .map(|config| config.in_sync.as_slice())
     }
 
     fn pgs_in_sync_at(&self, osd: OsdId) -> Vec<PgId> {
-        self.pgs.of_member(osd).filter(|config| config.is_in_sync(osd)).map(|config| config.pg).collect()
+        self.placement.pgs.of_member(osd).filter(|config| config.is_in_sync(osd)).map(|config| config.pg).collect()
     }
 }

@@ -38,7 +38,7 @@ impl ClusterState {
         let mut faulty = BTreeSet::new();
         for report in faults {
             let is_plausible = self.is_plausible(*report);
-            let known = &mut self.recovery.faults;
+            let known = &mut self.placement.recovery.faults;
             if is_plausible && (known.len() < FAULTS_MAX || known.contains_key(report)) {
                 known.insert(*report, Revision(self.applied));
                 faulty.insert(report.0);
@@ -53,7 +53,7 @@ impl ClusterState {
     /// Primaries go back later, with [`crate::state::Command::Rebalance`]; at once only where the present one is worse off.
     pub(in crate::state) fn faults_over(&mut self, faults: &[(OsdId, Fault)]) -> Outcome {
         for fault in faults {
-            self.recovery.faults.remove(fault);
+            self.placement.recovery.faults.remove(fault);
         }
         self.pgs_on_faults(&faults.iter().map(|(osd, _)| *osd).collect());
         self.unchanged()
@@ -65,11 +65,11 @@ impl ClusterState {
     }
 
     pub(in crate::state) fn forget_faults_of(&mut self, down: OsdId) {
-        self.recovery.faults.retain(|(osd, fault), _| *osd != down && *fault != Fault::CutFrom(down));
+        self.placement.recovery.faults.retain(|(osd, fault), _| *osd != down && *fault != Fault::CutFrom(down));
     }
 
     pub(crate) fn faults(&self) -> &BTreeMap<(OsdId, Fault), Revision> {
-        &self.recovery.faults
+        &self.placement.recovery.faults
     }
 
     /// A connection needs both directions, so it doesn't matter which end has noticed.

@@ -32,9 +32,9 @@ impl Load {
 impl ClusterState {
     pub(in crate::state) fn scrubs_schedule(&mut self, now: u64, pgs: &[(PgId, bool)]) -> Outcome {
         let pools: Vec<PoolId> = self.pools_without_scrub_schedule(now).collect();
-        self.scrubs_since.extend(pools.into_iter().map(|pool| (pool, now)));
+        self.placement.scrubs_since.extend(pools.into_iter().map(|pool| (pool, now)));
         for (pg, deep) in pgs {
-            if self.pgs.contains_key(pg) && self.scrub_of(*pg).wish.is_none() {
+            if self.placement.pgs.contains_key(pg) && self.scrub_of(*pg).wish.is_none() {
                 self.scrub_start(&ScrubTarget::Pgs(vec![*pg]), *deep)?;
             }
         }
@@ -42,12 +42,13 @@ impl ClusterState {
     }
 
     pub(crate) fn scrubs_since(&self) -> &BTreeMap<PoolId, u64> {
-        &self.scrubs_since
+        &self.placement.scrubs_since
     }
 
     pub(crate) fn pools_without_scrub_schedule(&self, now: u64) -> impl Iterator<Item = PoolId> {
-        let has_none = move |pool: &PoolId| self.scrubs_since.get(pool).is_none_or(|since| is_future(*since, now));
-        self.pools.keys().copied().filter(has_none)
+        let has_none =
+            move |pool: &PoolId| self.placement.scrubs_since.get(pool).is_none_or(|since| is_future(*since, now));
+        self.placement.pools.keys().copied().filter(has_none)
     }
 
     /// Chooses the scrubs that are due and can begin at once, those due longest first. A request that waited in a queue
@@ -55,12 +56,12 @@ impl ClusterState {
     pub(crate) fn scrubs_due(&self, now: u64, is_postponed: impl Fn(PgId) -> bool) -> Vec<(PgId, bool)> {
         let (mut load, mut due) = (Load::default(), Vec::new());
         let can_scrub = |config: &&PgConfig| config.primary.is_some() && config.joining().all(|osd| !self.is_up(osd));
-        for config in self.pgs.values().map(|pg| &pg.value).filter(can_scrub) {
+        for config in self.placement.pgs.values().map(|pg| &pg.value).filter(can_scrub) {
             let (pg, scrub) = (config.pg, self.scrub_of(config.pg));
             if scrub.wish.is_some() {
                 load.add(config);
             } else if !is_postponed(pg) {
-                let since = self.scrubs_since.get(&pg.pool).copied().unwrap_or(now);
+                let since = self.placement.scrubs_since.get(&pg.pool).copied().unwrap_or(now);
                 let due_at = |deep: bool| {
                     let is_open = self.settings().window_of_scrub(deep).contains(now);
                     Some(due_at(pg, deep, scrub.ended_at(deep), since, now)).filter(|at| is_open && *at <= now)

@@ -19,20 +19,20 @@ pub struct SitesReview {
 
 impl ClusterState {
     pub fn sites(&self) -> &Sites {
-        &self.sites
+        &self.placement.sites
     }
 
     pub(in crate::state) fn is_stretched(&self, pool: PoolId) -> bool {
-        self.sites.pools.contains_key(&pool)
+        self.placement.sites.pools.contains_key(&pool)
     }
 
     /// The preferred site comes first.
     pub(crate) fn site_names(&self) -> impl Iterator<Item = &str> {
-        self.sites.zones.iter().flatten().map(String::as_str)
+        self.placement.sites.zones.iter().flatten().map(String::as_str)
     }
 
     pub(in crate::state) fn zone_of(&self, osd: OsdId) -> &str {
-        self.places.osds.get(&osd).map_or("", |place| &place.zone)
+        self.placement.places.osds.get(&osd).map_or("", |place| &place.zone)
     }
 
     pub(in crate::state) fn zone_of_osds_on(&self, host: &str) -> Option<&str> {
@@ -41,7 +41,7 @@ impl ClusterState {
     }
 
     pub(crate) fn zone_of_host(&self, host: &str) -> Option<&str> {
-        self.zone_of_osds_on(host).or_else(|| self.sites.hosts.get(host).map(String::as_str))
+        self.zone_of_osds_on(host).or_else(|| self.placement.sites.hosts.get(host).map(String::as_str))
     }
 
     pub(in crate::state) fn is_site_down(&self, zone: &str) -> bool {
@@ -49,7 +49,7 @@ impl ClusterState {
     }
 
     pub(crate) fn pools_behind(&self, zone: &str) -> usize {
-        self.sites.pools.values().filter(|stretch| stretch.behind.contains(zone)).count()
+        self.placement.sites.pools.values().filter(|stretch| stretch.behind.contains(zone)).count()
     }
 
     fn count_in(&self, zone: &str, osds: &[OsdId]) -> usize {
@@ -58,14 +58,15 @@ impl ClusterState {
 
     /// The site that can serve the pool alone, if the other one cannot.
     fn only_complete_site(&self, pool: PoolId) -> Option<&str> {
-        let behind = self.sites.pools.get(&pool).map(|stretch| &stretch.behind).filter(|behind| behind.len() == 1)?;
+        let behind =
+            self.placement.sites.pools.get(&pool).map(|stretch| &stretch.behind).filter(|behind| behind.len() == 1)?;
         self.site_names().find(|zone| !behind.contains(*zone))
     }
 
     /// R22: the site that goes on if the two lose each other now.
     pub(crate) fn winning_site(&self) -> Option<&str> {
         self.site_names().min_by_key(|zone| {
-            let mut configs = self.sites.pools.keys().flat_map(|pool| self.pgs.of_pool(*pool));
+            let mut configs = self.placement.sites.pools.keys().flat_map(|pool| self.placement.pgs.of_pool(*pool));
             let is_read_only = configs.any(|config| self.count_in(zone, &config.in_sync) < config.min_size.into());
             (self.pools_behind(zone), self.is_site_down(zone), is_read_only)
         })
@@ -104,11 +105,12 @@ impl ClusterState {
     /// R21: whether the pool has a complete site, and would have none with only the OSDs that stay.
     pub(in crate::state) fn loses_complete_site(&self, pool: PoolId, stays: impl Fn(OsdId) -> bool) -> bool {
         let stays_complete = |zone: &str| {
-            self.pgs
+            self.placement
+                .pgs
                 .of_pool(pool)
                 .all(|config| config.in_sync.iter().any(|osd| self.zone_of(*osd) == zone && stays(*osd)))
         };
-        self.sites.pools.get(&pool).is_some_and(|stretch| stretch.behind.len() < 2)
+        self.placement.sites.pools.get(&pool).is_some_and(|stretch| stretch.behind.len() < 2)
             && !self.site_names().any(stays_complete)
     }
 
@@ -119,7 +121,7 @@ impl ClusterState {
 
     /// Whether a stretched PG would go on without this OSD, with too few members that are known to run to take writes.
     pub(crate) fn is_needed_for_stretched_writes(&self, osd: OsdId, is_running: impl Fn(OsdId) -> bool) -> bool {
-        let mut configs = self.pgs.of_member(osd).filter(|config| self.is_stretched(config.pg.pool));
+        let mut configs = self.placement.pgs.of_member(osd).filter(|config| self.is_stretched(config.pg.pool));
         configs.any(|config| {
             let running = config.in_sync.iter().filter(|other| **other != osd && is_running(**other)).count();
             config.is_in_sync(osd) && (1..usize::from(config.min_size)).contains(&running)
@@ -130,7 +132,7 @@ impl ClusterState {
     pub(super) fn site_depends_on(&self, osd: OsdId, pg: PgId, in_sync: &[OsdId], leaving: &BTreeSet<OsdId>) -> bool {
         let zone = self.zone_of(osd);
         self.is_stretched(pg.pool)
-            && self.sites.admits(pg.pool, zone)
+            && self.placement.sites.admits(pg.pool, zone)
             && in_sync.iter().all(|other| leaving.contains(other) || self.zone_of(*other) != zone)
     }
 
@@ -149,7 +151,7 @@ impl ClusterState {
 
     /// The member that is meant to be the primary.
     pub(in crate::state) fn home(&self, pg: PgId, members: &[OsdId], in_sync: &[OsdId]) -> Option<OsdId> {
-        let Some(stretch) = self.sites.pools.get(&pg.pool) else { return members.first().copied() };
+        let Some(stretch) = self.placement.sites.pools.get(&pg.pool) else { return members.first().copied() };
         // A primary beside a joining member catches it up without the link between the sites.
         let joining = members.iter().filter(|osd| !in_sync.contains(osd) && self.is_up(**osd));
         let mut zones = joining.map(|osd| self.zone_of(*osd)).chain([stretch.primaries.as_str()]);
@@ -163,7 +165,7 @@ impl ClusterState {
     }
 
     fn lacks_any_copy(&self, zone: &str, pool: PoolId) -> bool {
-        self.pgs.of_pool(pool).any(|config| self.lacks_copy(zone, config))
+        self.placement.pgs.of_pool(pool).any(|config| self.lacks_copy(zone, config))
     }
 
     fn zones_behind(&self, pool: PoolId) -> BTreeSet<String> {
@@ -176,7 +178,7 @@ impl ClusterState {
         let own: Vec<&PgConfig> = changed.values().filter(|config| config.pg.pool == pool).collect();
         let differs = |zone: &str| {
             let lacks = own.iter().any(|config| self.lacks_copy(zone, config));
-            if self.sites.pools[&pool].behind.contains(zone) {
+            if self.placement.sites.pools[&pool].behind.contains(zone) {
                 !lacks && !self.lacks_any_copy(zone, pool)
             } else {
                 lacks
@@ -188,14 +190,15 @@ impl ClusterState {
     /// Ends each command, so that the entry that takes a site's last copy out of sync also records the site as behind.
     pub(in crate::state) fn update_sites(&mut self) {
         let has_new_layout = self.layout_modified().0 == self.applied;
-        if self.sites.pools.is_empty() || !(has_new_layout || self.pgs.modified().0 == self.applied) {
+        if self.placement.sites.pools.is_empty() || !(has_new_layout || self.placement.pgs.modified().0 == self.applied)
+        {
             return;
         }
         if has_new_layout {
             self.inherit_zones();
         }
-        let changed = self.pgs.since(Revision(self.applied - 1));
-        let pools = self.sites.pools.keys().copied();
+        let changed = self.placement.pgs.since(Revision(self.applied - 1));
+        let pools = self.placement.sites.pools.keys().copied();
         let affected: Vec<PoolId> =
             pools.filter(|pool| has_new_layout || self.affects_sites(*pool, &changed)).collect();
         for pool in affected {
@@ -209,7 +212,7 @@ impl ClusterState {
 
     pub(in crate::state) fn record_behind(&mut self, pool: PoolId) {
         let behind = self.zones_behind(pool);
-        if let Some(stretch) = self.sites.pools.get_mut(&pool).filter(|stretch| stretch.behind != behind) {
+        if let Some(stretch) = self.placement.sites.pools.get_mut(&pool).filter(|stretch| stretch.behind != behind) {
             stretch.behind = behind;
             self.layout_changes();
         }
@@ -228,7 +231,7 @@ impl ClusterState {
     /// How many writable attachments each gateway holds in each stretched pool.
     pub(crate) fn stretched_attachments(&self) -> BTreeMap<(PoolId, &str), usize> {
         let mut counts = BTreeMap::new();
-        let attached = self.census.attached.iter().map(|id| &self.volumes[id]);
+        let attached = self.volumes.census().attached.iter().map(|id| &self.volumes.table()[id]);
         for volume in attached.filter(|volume| self.is_stretched(self.backing_of(volume).pool)) {
             for attachment in volume.attachments.values().filter(|attachment| !attachment.read_only) {
                 *counts.entry((self.backing_of(volume).pool, attachment.gateway.as_str())).or_default() += 1;
@@ -241,19 +244,22 @@ impl ClusterState {
     pub(in crate::state) fn sites_review(&mut self, review: SitesReview) -> Outcome {
         for (pool, zone) in review.primaries {
             let is_site = self.site_names().any(|site| site == zone);
-            if let Some(stretch) = self.sites.pools.get_mut(&pool).filter(|_| is_site) {
+            if let Some(stretch) = self.placement.sites.pools.get_mut(&pool).filter(|_| is_site) {
                 stretch.primaries = zone;
             }
         }
-        self.sites.round_trips = review.round_trips;
+        self.placement.sites.round_trips = review.round_trips;
         self.layout_changes();
         self.done()
     }
 
     pub(in crate::state) fn assert_sites(&self) {
-        assert!(self.sites.zones.is_some() != self.sites.pools.is_empty(), "sites exist while a pool is stretched");
-        for (id, stretch) in &self.sites.pools {
-            let pool = &self.pools[id].value.info;
+        assert!(
+            self.placement.sites.zones.is_some() != self.placement.sites.pools.is_empty(),
+            "sites exist while a pool is stretched"
+        );
+        for (id, stretch) in &self.placement.sites.pools {
+            let pool = &self.placement.pools[id].value.info;
             assert!(pool.replicas.is_multiple_of(2), "R20: {id} has as many copies in each site");
             assert!(pool.min_size <= pool.replicas / 2, "R20: either site of {id} can take writes alone");
             assert!(stretch.behind == self.zones_behind(*id), "R21: the sites that lack a copy of {id} are recorded");

@@ -79,7 +79,8 @@ impl ClusterState {
             return Err(wrong_state("some OSDs share a drive, so a pool cannot be created together with records"));
         }
         let (id, pg_count) = (PoolId(self.next.pool), pg_count(osds.len(), spec.replicas));
-        let map = placement_v9::place(id, pg_count, spec.replicas, &osds, self.pgs.values().map(|pg| &pg.value));
+        let map =
+            placement_v9::place(id, pg_count, spec.replicas, &osds, self.placement.pgs.values().map(|pg| &pg.value));
         self.pool_placed(spec, None, map)
     }
 
@@ -117,10 +118,10 @@ impl ClusterState {
                 let coding = crate::state::placement::pgs::coded::first_coding(code, &config.members);
                 config.in_sync = self.enough_in_sync(&coding, &config.members, &config.in_sync, &config.members);
             }
-            self.pgs.insert(pg, Revised { modified, value: config });
+            self.placement.pgs.insert(pg, Revised { modified, value: config });
         }
         let value = PoolRecord { scope, over_commit, fixed_min_size, ..PoolRecord::new(info.clone(), failure_domain) };
-        self.pools.insert(id, Revised { modified, value });
+        self.placement.pools.insert(id, Revised { modified, value });
         self.layout_changes();
         Ok(ControlReply::Pool(info))
     }
@@ -131,15 +132,28 @@ impl ClusterState {
             return Err(exists("pool", to));
         }
         let modified = self.touch_view();
-        let pool = self.pools.get_mut(&id).expect("looked up above");
+        let pool = self.placement.pools.get_mut(&id).expect("looked up above");
         (pool.modified, pool.value.info.name) = (modified, to.clone());
         self.report_pool_rename(name, &to);
-        Ok(ControlReply::Pool(self.pools[&id].value.info.clone()))
+        Ok(ControlReply::Pool(self.placement.pools[&id].value.info.clone()))
     }
 
     /// For settings outside [`PoolInfo`]: the pool's revision in the view stays.
-    pub(in crate::state) fn pool_mut(&mut self, id: PoolId) -> &mut PoolRecord {
-        &mut self.pools.get_mut(&id).expect("the caller looked it up").value
+    pub(in crate::state::placement) fn pool_mut(&mut self, id: PoolId) -> &mut PoolRecord {
+        &mut self.placement.pools.get_mut(&id).expect("the caller looked it up").value
+    }
+
+    pub(in crate::state) fn set_over_commit(&mut self, pool: PoolId, over_commit: Option<OverCommit>) {
+        self.pool_mut(pool).over_commit = over_commit;
+    }
+
+    pub(in crate::state) fn set_retention(&mut self, pool: PoolId, retention: u64, has_no_bin: bool) {
+        let pool = self.pool_mut(pool);
+        (pool.retention, pool.has_no_bin) = (retention, has_no_bin);
+    }
+
+    pub(in crate::state) fn set_encrypts(&mut self, pool: PoolId, encrypts: bool) {
+        self.pool_mut(pool).encrypts = encrypts;
     }
 
     /// The OSDs that a new pool may use.
@@ -150,10 +164,10 @@ impl ClusterState {
     ) -> Result<BTreeMap<OsdId, OsdInfo>, ControlError> {
         check_over_commit(spec.over_commit)?;
         let name = &spec.name;
-        if self.pools.values().any(|p| p.value.info.name == *name) {
+        if self.placement.pools.values().any(|p| p.value.info.name == *name) {
             return Err(exists("pool", name));
         }
-        if self.pools.len() >= POOLS_MAX {
+        if self.placement.pools.len() >= POOLS_MAX {
             return Err(limit(format!("the cluster has reached the limit of {POOLS_MAX} pools")));
         }
         self.check_scope(&spec.scope, code.map_or(spec.replicas, Code::data), spec.failure_domain)?;
@@ -169,17 +183,18 @@ impl ClusterState {
 
     /// The pool that a request means: the named one, else the only one, else the one named `default`.
     pub(in crate::state) fn pool_for_volume(&self, name: Option<&Name>) -> Result<PoolId, ControlError> {
-        let by_name =
-            |wanted: &str| self.pools.values().map(|p| &p.value.info).find(|p| p.name.as_str() == wanted).map(|p| p.id);
+        let by_name = |wanted: &str| {
+            self.placement.pools.values().map(|p| &p.value.info).find(|p| p.name.as_str() == wanted).map(|p| p.id)
+        };
         if let Some(name) = name {
             return by_name(name.as_str()).ok_or_else(|| crate::state::not_found("pool", name));
         }
-        let mut pools = self.pools.keys();
+        let mut pools = self.placement.pools.keys();
         match (pools.next(), pools.next()) {
             (None, _) => Err(wrong_state("there is no pool; create one with `ashlar pool create`")),
             (Some(only), None) => Ok(*only),
             _ => by_name(DEFAULT_POOL).ok_or_else(|| {
-                let names: Vec<_> = self.pools.values().map(|p| p.value.info.name.as_str()).collect();
+                let names: Vec<_> = self.placement.pools.values().map(|p| p.value.info.name.as_str()).collect();
                 invalid(format!("there are several pools; choose one with --pool: {}", names.join(", ")))
             }),
         }

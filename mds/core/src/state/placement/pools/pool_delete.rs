@@ -12,29 +12,29 @@ impl ClusterState {
         let pool = self.pool_for_volume(Some(name))?;
         self.check_pool_unused(pool, name)?;
         for pg in (0..self.pg_count(pool)).map(|index| PgId { pool, index }) {
-            self.pgs.remove(pg);
-            self.codings.pgs.remove(&pg);
-            self.splits.epochs.remove(&pg);
-            self.scrubs.pgs.remove(&pg);
-            self.scrub_cursors.remove(&pg);
-            self.places.turnovers.remove(&pg);
-            self.recovery.runners_up.remove(&pg);
-            self.complete.remove(&pg);
+            self.placement.pgs.remove(pg);
+            self.placement.codings.pgs.remove(&pg);
+            self.placement.splits.epochs.remove(&pg);
+            self.placement.scrubs.pgs.remove(&pg);
+            self.placement.scrub_cursors.remove(&pg);
+            self.placement.places.turnovers.remove(&pg);
+            self.placement.recovery.runners_up.remove(&pg);
+            self.placement.complete.remove(&pg);
         }
         self.end_jobs_like(MoveGoal::Replicas(pool));
-        self.recovery.jobs.values_mut().for_each(|job| job.moving.retain(|pg| pg.pool != pool));
-        self.pools.remove(&pool);
+        self.placement.recovery.jobs.values_mut().for_each(|job| job.moving.retain(|pg| pg.pool != pool));
+        self.placement.pools.remove(&pool);
         self.forget_stretch(pool);
-        self.scrubs_since.remove(&pool);
+        self.placement.scrubs_since.remove(&pool);
         self.layout_changes();
-        self.deleted_pools.insert(pool, name.clone());
+        self.placement.deleted_pools.insert(pool, name.clone());
         self.done()
     }
 
     fn check_pool_unused(&self, pool: PoolId, name: &Name) -> Result<(), ControlError> {
         let refusal = format!("cannot delete pool {name}");
         let is_used = |backing: &Backing| backing.pool == pool && !backing.floor.closed && backing.replaces().is_none();
-        if let Some((_, description, volume)) = self.volumes.iter().find(|(backing, ..)| is_used(backing)) {
+        if let Some((_, description, volume)) = self.volumes.table().iter().find(|(backing, ..)| is_used(backing)) {
             let next_step = match volume {
                 None => ", which a clone or a migrated volume still reads; flatten or delete that first",
                 Some(volume) if self.is_listed(volume) => "; delete or migrate the pool's volumes first",
@@ -42,10 +42,10 @@ impl ClusterState {
             };
             return Err(wrong_state(format!("{refusal}: it has volume {}{next_step}", description.name)));
         }
-        if let Some(job) = self.jobs.all().find(|job| job.migration().is_some_and(|to| to.pool == pool)) {
+        if let Some(job) = self.volumes.jobs().all().find(|job| job.migration().is_some_and(|to| to.pool == pool)) {
             return Err(wrong_state(format!("{refusal}: {} is migrating a volume to it", job.id)));
         }
-        if self.census.volumes.of(pool) > 0 {
+        if self.volumes.census().volumes.of(pool) > 0 {
             return Err(unavailable(format!("{refusal}: its volumes are still being deleted; try again in a moment")));
         }
         Ok(())
@@ -53,6 +53,9 @@ impl ClusterState {
 
     /// The name of a pool that exists or has existed.
     pub(in crate::state) fn last_pool_name(&self, pool: PoolId) -> &Name {
-        self.pools.get(&pool).map_or_else(|| &self.deleted_pools[&pool], |pool| &pool.value.info.name)
+        self.placement
+            .pools
+            .get(&pool)
+            .map_or_else(|| &self.placement.deleted_pools[&pool], |pool| &pool.value.info.name)
     }
 }

@@ -1,5 +1,6 @@
 //! What a change to a pool would move.
 
+use crate::state::placement::Placement;
 use crate::state::{ClusterState, Outcome};
 use ashlar_types::Name;
 use ashlar_types::control::PlacementChange;
@@ -13,19 +14,22 @@ impl ClusterState {
             applied: self.applied,
             view_revision: self.view_revision,
             next: self.next.clone(),
-            osds: self.osds.clone(),
-            places: self.places.clone(),
-            pools: self.pools.clone(),
-            pgs: self.pgs.clone(),
-            codings: self.codings.clone(),
-            splits: self.splits.clone(),
-            recovery: self.recovery.clone(),
-            complete: self.complete.clone(),
-            operations: self.operations.clone(),
-            sites: self.sites.clone(),
+            placement: Placement {
+                osds: self.placement.osds.clone(),
+                places: self.placement.places.clone(),
+                pools: self.placement.pools.clone(),
+                pgs: self.placement.pgs.clone(),
+                codings: self.placement.codings.clone(),
+                splits: self.placement.splits.clone(),
+                recovery: self.placement.recovery.clone(),
+                complete: self.placement.complete.clone(),
+                operations: self.placement.operations.clone(),
+                sites: self.placement.sites.clone(),
+                ..Placement::default()
+            },
+            volumes: self.volumes.only_slices(),
             ..ClusterState::at_level(self.cluster, self.level)
         };
-        copy.census.slices.clone_from(&self.census.slices);
         for request in change.requests(name) {
             copy.apply_request(request)?;
         }

@@ -4,7 +4,7 @@
 //! The pool's `min_size` is a target. A PG that has fewer members in sync keeps its lower value until it has enough
 //! (`reconfigure` in pg.rs), so a rising target never stops writes.
 
-use super::pool::DEFAULT_POOL;
+use super::pool::{DEFAULT_POOL, PoolRecord};
 use crate::state::{ClusterState, invalid};
 use ashlar_types::control::{AUTOMATIC, ControlError};
 use ashlar_types::erasure::Code;
@@ -32,7 +32,7 @@ impl ClusterState {
         let default = default_min_size(replicas, self.code_of(pool), is_stretched);
         // R20: one site must be able to take writes alone.
         let most = if is_stretched { default } else { replicas };
-        match (asked, self.pools[&pool].value.fixed_min_size) {
+        match (asked, self.placement.pools[&pool].value.fixed_min_size) {
             (Some(AUTOMATIC), _) | (None, None) => (None, default),
             (Some(asked), _) => (Some(asked), asked),
             (None, Some(fixed)) => (Some(fixed), fixed.min(most)),
@@ -42,7 +42,7 @@ impl ClusterState {
     /// One replica on each running drive, up to three, and never fewer than the pool has.
     pub(in crate::state) fn automatic_replicas(&self, pool: PoolId) -> u8 {
         let drives = self.count_drives(pool, |osd| osd.up).min(AUTOMATIC_REPLICAS_MAX.into());
-        self.pools[&pool].value.info.replicas.max(drives as u8)
+        self.placement.pools[&pool].value.info.replicas.max(drives as u8)
     }
 
     fn count_drives(&self, pool: PoolId, counts: impl Fn(&OsdInfo) -> bool) -> usize {
@@ -53,12 +53,12 @@ impl ClusterState {
 
     /// Called when an OSD comes up or is taken in.
     pub(in crate::state) fn grow_automatic_replicas(&mut self) {
-        let can_grow = |pool: &&crate::state::PoolRecord| {
+        let can_grow = |pool: &&PoolRecord| {
             pool.has_automatic_replicas
                 && pool.info.replicas < AUTOMATIC_REPLICAS_MAX
                 && pool.info.replicas < self.automatic_replicas(pool.info.id)
         };
-        let pools = self.pools.values().map(|pool| &pool.value).filter(can_grow);
+        let pools = self.placement.pools.values().map(|pool| &pool.value).filter(can_grow);
         for name in pools.map(|pool| pool.info.name.clone()).collect::<Vec<_>>() {
             // The drives were just counted. A refusal changes nothing, and must not keep the OSD from starting.
             let _ = self.set_copies(&name, Some(AUTOMATIC), None, None, false);
@@ -70,7 +70,7 @@ impl ClusterState {
     pub(in crate::state) fn adopt_automatic_redundancy(&mut self) {
         let is_on_loopback = |osd: &OsdInfo| osd.address.parse().is_ok_and(|at: SocketAddr| at.ip().is_loopback());
         let is_local_cluster = self.osds_known().all(is_on_loopback);
-        for info in self.pools.values().map(|pool| pool.value.info.clone()).collect::<Vec<_>>() {
+        for info in self.placement.pools.values().map(|pool| pool.value.info.clone()).collect::<Vec<_>>() {
             let (code, is_stretched) = (self.code_of(info.id), self.is_stretched(info.id));
             let default = default_min_size(info.replicas, code, is_stretched);
             // `ashlar up` gave its pool as many replicas as there were drives.
@@ -80,7 +80,7 @@ impl ClusterState {
                 && info.replicas < AUTOMATIC_REPLICAS_MAX
                 && usize::from(info.replicas) == self.count_drives(info.id, |_| true);
             let modified = self.touch_view();
-            let pool = self.pools.get_mut(&info.id).expect("it was just listed");
+            let pool = self.placement.pools.get_mut(&info.id).expect("it was just listed");
             pool.value.has_automatic_replicas = is_as_created;
             pool.value.fixed_min_size = Some(info.min_size).filter(|min_size| *min_size > default);
             if info.min_size < default {
@@ -91,7 +91,7 @@ impl ClusterState {
     }
 
     pub(in crate::state) fn pools_with_fixed_min_size(&self) -> BTreeSet<PoolId> {
-        self.pools.iter().filter(|(_, pool)| pool.value.fixed_min_size.is_some()).map(|(id, _)| *id).collect()
+        self.placement.pools.iter().filter(|(_, pool)| pool.value.fixed_min_size.is_some()).map(|(id, _)| *id).collect()
     }
 
     /// Refuses a `min_size` that an erasure-coded pool cannot have.

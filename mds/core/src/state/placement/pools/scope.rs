@@ -10,11 +10,11 @@ use std::collections::BTreeMap;
 
 impl ClusterState {
     pub(in crate::state) fn osd_set_class(&mut self, osd: OsdId, class: Option<Name>) -> Outcome {
-        if !self.osds.contains_key(&osd) || self.is_removed(osd) {
+        if !self.placement.osds.contains_key(&osd) || self.is_removed(osd) {
             return Err(not_found("OSD", osd));
         }
         let is_removed = class.is_none() && self.rules().remembers_removed_classes();
-        let record = &mut self.osds.get_mut(&osd).expect("looked up above").value;
+        let record = &mut self.placement.osds.get_mut(&osd).expect("looked up above").value;
         (record.class, record.is_class_removed) = (class, is_removed);
         self.layout_changes();
         self.done()
@@ -23,7 +23,7 @@ impl ClusterState {
     pub(in crate::state) fn pool_set_scope(&mut self, name: &Name, scope: Scope) -> Outcome {
         let id = self.pool_for_volume(Some(name))?;
         self.check_scope_of_sites(name, &scope)?;
-        let pool = &self.pools[&id].value;
+        let pool = &self.placement.pools[&id].value;
         self.check_scope(&scope, pool.info.replicas, pool.failure_domain)?;
         if scope != Scope::default() {
             self.check_drives(&scope, pool.info.replicas, "copies")?;
@@ -58,25 +58,30 @@ impl ClusterState {
     }
 
     pub(in crate::state) fn scope_of(&self, pool: PoolId) -> Scope {
-        self.pools.get(&pool).map(|pool| pool.value.scope.clone()).unwrap_or_default()
+        self.placement.pools.get(&pool).map(|pool| pool.value.scope.clone()).unwrap_or_default()
     }
 
     pub(in crate::state) fn class_of(&self, osd: OsdId) -> Option<&Name> {
-        self.osds.get(&osd)?.value.class.as_ref()
+        self.placement.osds.get(&osd)?.value.class.as_ref()
     }
 
     pub(in crate::state) fn classes(&self) -> BTreeMap<OsdId, Name> {
-        self.osds.iter().filter_map(|(id, osd)| Some((*id, osd.value.class.clone()?))).collect()
+        self.placement.osds.iter().filter_map(|(id, osd)| Some((*id, osd.value.class.clone()?))).collect()
     }
 
     /// The scopes of the pools that may not use every OSD.
     pub(in crate::state) fn scopes(&self) -> BTreeMap<PoolId, Scope> {
-        self.pools.keys().map(|id| (*id, self.scope_of(*id))).filter(|(_, scope)| *scope != Scope::default()).collect()
+        self.placement
+            .pools
+            .keys()
+            .map(|id| (*id, self.scope_of(*id)))
+            .filter(|(_, scope)| *scope != Scope::default())
+            .collect()
     }
 
     /// The OSDs that take copies of a pool with this scope. One that was only given an id has no disk yet.
     pub(in crate::state) fn osds_for(&self, scope: &Scope) -> impl Iterator<Item = &OsdInfo> {
-        let started = self.osds.values().map(|osd| &osd.value.info).filter(|info| info.boot != BootId(0));
+        let started = self.placement.osds.values().map(|osd| &osd.value.info).filter(|info| info.boot != BootId(0));
         started
             .filter(|info| self.is_to_hold(info.id) && scope.admits(self.class_of(info.id), &self.place(info.id).zone))
     }

@@ -47,7 +47,7 @@ pub(in crate::state) fn pgs_needed(most: u32, sizes: &[u64], replicas: u8) -> u3
 impl ClusterState {
     /// A doubling that has begun is finished: until then some PGs are twice as large as others, and placement counts all alike.
     pub(in crate::state) fn pg_target(&self, pool: PoolId, sizes: impl FnOnce() -> Vec<u64>) -> PgTarget {
-        let (info, fixed) = (&self.pools[&pool].value.info, self.pools[&pool].value.fixed_pgs);
+        let (info, fixed) = (&self.placement.pools[&pool].value.info, self.placement.pools[&pool].value.fixed_pgs);
         let may_grow = info.pg_count < AUTOMATIC_MAX;
         let wanted =
             fixed.or_else(|| may_grow.then(|| pgs_needed(AUTOMATIC_MAX, &sizes(), info.replicas))).unwrap_or(0);
@@ -55,12 +55,12 @@ impl ClusterState {
     }
 
     pub(in crate::state) fn pg_count(&self, pool: PoolId) -> u32 {
-        self.pools[&pool].value.info.pg_count
+        self.placement.pools[&pool].value.info.pg_count
     }
 
     pub(in crate::state) fn pool_set_pgs(&mut self, name: &Name, pgs: Option<u32>) -> Outcome {
         let pool = self.pool_for_volume(Some(name))?;
-        let info = self.pools[&pool].value.info.clone();
+        let info = self.placement.pools[&pool].value.info.clone();
         let least = info.pg_count.next_power_of_two();
         let usual = super::pool::pg_count(self.osds_for(&self.scope_of(pool)).count(), info.replicas);
         let most = (usual * FIXED_FACTOR_MAX).max(least);
@@ -81,7 +81,7 @@ impl ClusterState {
     /// The leader's next step: a pool, and how many PGs it is to have. Nothing splits on `full` OSDs, which would have to write the PG's
     /// directory anew.
     pub(crate) fn next_growth(&self, full: &BTreeSet<OsdId>) -> Option<(PoolId, u32)> {
-        if self.places.is_paused {
+        if self.placement.places.is_paused {
             return None;
         }
         self.pg_targets().into_iter().find_map(|(pool, PgTarget { count: target, .. })| {
@@ -101,7 +101,7 @@ impl ClusterState {
 
     /// H2
     fn ready_parent(&self, child: PgId) -> Option<&PgConfig> {
-        let parent = &self.pgs.get(&parent_of(child))?.value;
+        let parent = &self.placement.pgs.get(&parent_of(child))?.value;
         let is_whole = parent.primary.is_some() && parent.in_sync.len() == parent.members.len();
         let has_epochs = parent.epoch.0 < Epoch::MAX.0 - crate::state::placement::pgs::pg::EPOCHS_RESERVED;
         (is_whole && has_epochs && self.leaving(parent.pg).is_empty()).then_some(parent)
@@ -110,8 +110,10 @@ impl ClusterState {
     /// As far as the PGs are still ready and no operator has set fewer meanwhile. The automatic target plays no part: its rule may
     /// change, what a log means may not.
     pub(in crate::state) fn pool_grow(&mut self, pool: PoolId, pgs: u32) -> Outcome {
-        let Some(before) = self.pools.get(&pool).map(|pool| pool.value.info.pg_count) else { return self.unchanged() };
-        let target = self.pools[&pool].value.fixed_pgs.unwrap_or(pgs);
+        let Some(before) = self.placement.pools.get(&pool).map(|pool| pool.value.info.pg_count) else {
+            return self.unchanged();
+        };
+        let target = self.placement.pools[&pool].value.fixed_pgs.unwrap_or(pgs);
         for child in (before..pgs.min(target)).map(|index| PgId { pool, index }) {
             let Some(parent) = self.ready_parent(child).cloned() else { break };
             self.split(parent, child);
@@ -125,7 +127,7 @@ impl ClusterState {
 
     /// For a restore: a split that the disks show and the backup lacks. `promised`: the most that an OSD has promised which is yet to split.
     pub(in crate::state) fn split_again(&mut self, child: PgId, promised: Epoch) {
-        let parent = self.pgs[&parent_of(child)].value.clone();
+        let parent = self.placement.pgs[&parent_of(child)].value.clone();
         self.pool_mut(child.pool).fixed_pgs.take_if(|count| *count <= child.index);
         self.split(PgConfig { epoch: parent.epoch.max(promised), ..parent }, child);
     }
@@ -133,26 +135,22 @@ impl ClusterState {
     fn split(&mut self, whole: PgConfig, child: PgId) {
         let (parent, epoch, modified) = (whole.pg, whole.epoch.next(), self.touch_view());
         for pg in [parent, child] {
-            self.pgs.insert(pg, Revised { modified, value: PgConfig { pg, epoch: epoch.next(), ..whole.clone() } });
+            self.placement
+                .pgs
+                .insert(pg, Revised { modified, value: PgConfig { pg, epoch: epoch.next(), ..whole.clone() } });
         }
-        self.splits.epochs.insert(child, Revised { modified, value: epoch });
-        self.splits.modified = modified;
+        self.placement.splits.epochs.insert(child, Revised { modified, value: epoch });
+        self.placement.splits.modified = modified;
         if child.index.is_power_of_two() {
-            self.splits.doubled = modified;
+            self.placement.splits.doubled = modified;
         }
-        let pool = self.pools.get_mut(&child.pool).expect("a pool with PGs is not deleted");
+        let pool = self.placement.pools.get_mut(&child.pool).expect("a pool with PGs is not deleted");
         (pool.modified, pool.value.info.pg_count) = (modified, child.index + 1);
-        if let Some(value) = self.places.turnovers.get(&parent).map(|turnover| turnover.value.clone()) {
-            self.places.turnovers.insert(child, Revised { modified, value });
+        if let Some(value) = self.placement.places.turnovers.get(&parent).map(|turnover| turnover.value.clone()) {
+            self.placement.places.turnovers.insert(child, Revised { modified, value });
         }
         self.coding(parent).cloned().into_iter().for_each(|coding| self.set_coding(child, coding));
-        // H3. The lists stay in order: the child is the pool's last PG.
-        let barriers = self.barriers.values_mut().map(|barrier| &mut barrier.pgs);
-        for owing in barriers.chain(self.merges.pending.values_mut().map(|merge| &mut merge.pgs)) {
-            if owing.binary_search(&parent).is_ok() {
-                owing.push(child);
-            }
-        }
+        self.volumes.extend_to_child(parent, child);
         self.inherit_scrub(parent, child);
     }
 
@@ -160,28 +158,26 @@ impl ClusterState {
         if layers.len() > LAYERS_ASKED_MAX {
             return Err(invalid(format!("a request can name at most {LAYERS_ASKED_MAX} layers, not {}", layers.len())));
         }
-        let key = |layer| Some(self.backing(self.layers.get(layer)?.volume).placement_key);
+        let key = |layer| Some(self.backing(self.volumes.layers().get(layer)?.volume).placement_key);
         Ok(ControlReply::LayerKeys(layers.iter().map(|layer| (*layer, key(layer))).collect()))
     }
 
     pub(in crate::state) fn splits_since(&self, revision: Revision) -> BTreeMap<PgId, Epoch> {
-        let Splits { epochs, modified, .. } = &self.splits;
+        let Splits { epochs, modified, .. } = &self.placement.splits;
         if *modified > revision { changed(epochs, revision, |epoch| *epoch) } else { BTreeMap::new() }
     }
 
     pub(in crate::state) fn assert_splits(&self) {
-        for (child, epoch) in &self.splits.epochs {
+        for (child, epoch) in &self.placement.splits.epochs {
             for half in [parent_of(*child), *child] {
-                assert!(self.pgs[&half].value.epoch > epoch.value, "H1: {half} has gone on after the split");
+                assert!(self.placement.pgs[&half].value.epoch > epoch.value, "H1: {half} has gone on after the split");
             }
         }
-        for (pool, Revised { value, .. }) in &self.pools {
+        for (pool, Revised { value, .. }) in &self.placement.pools {
             assert!(
                 value.fixed_pgs.is_none_or(|count| value.info.pg_count <= count),
                 "{pool} has not grown beyond what was set"
             );
         }
-        assert!(self.barriers.values().all(|barrier| barrier.pgs.is_sorted()), "H3: a barrier's PGs are in order");
-        assert!(self.merges.pending.values().all(|merge| merge.pgs.is_sorted()), "H3: a merge's PGs are in order");
     }
 }

@@ -24,11 +24,11 @@ impl ClusterState {
             SiteChange::Unstretch { pool, zone, replicas } => self.unstretch(&pool, zone, replicas)?,
             SiteChange::Prefer { zone } => self.prefer(&zone)?,
             SiteChange::PlaceHost { host, zone } => self.place_host(host, zone)?,
-            SiteChange::Witness { node, is_witness: false } => _ = self.sites.witnesses.remove(&node),
-            SiteChange::Witness { .. } if self.sites.witnesses.len() >= WITNESSES_MAX => {
+            SiteChange::Witness { node, is_witness: false } => _ = self.placement.sites.witnesses.remove(&node),
+            SiteChange::Witness { .. } if self.placement.sites.witnesses.len() >= WITNESSES_MAX => {
                 return Err(limit(format!("at most {WITNESSES_MAX} witnesses can be recorded")));
             }
-            SiteChange::Witness { node, .. } => _ = self.sites.witnesses.insert(node),
+            SiteChange::Witness { node, .. } => _ = self.placement.sites.witnesses.insert(node),
             _ => return Err(invalid("the request has no handler")),
         }
         self.layout_changes();
@@ -48,7 +48,7 @@ impl ClusterState {
                 "pool {name} is erasure coded, and only replicated pools can be stretched; migrate its volumes to one"
             )));
         }
-        if self.pools[&id].value.local_after.is_some() {
+        if self.placement.pools[&id].value.local_after.is_some() {
             return Err(invalid(format!(
                 "pool {name} is local, so it cannot be stretched; run `ashlar pool set {name} --local off` first"
             )));
@@ -78,24 +78,28 @@ impl ClusterState {
     }
 
     pub(in crate::state) fn copies_per_site(&self, pool: PoolId) -> Option<u8> {
-        self.is_stretched(pool).then(|| self.pools[&pool].value.info.replicas / 2)
+        self.is_stretched(pool).then(|| self.placement.pools[&pool].value.info.replicas / 2)
     }
 
     fn stretch(&mut self, name: &Name, zones: Option<[String; 2]>, copies: Option<u8>) -> Result<(), ControlError> {
         let (id, copies, (zones, _)) = self.plan_stretch(name, zones, copies)?;
-        let (pool, present) = (self.pools[&id].value.clone(), self.copies_per_site(id));
+        let (pool, present) = (self.placement.pools[&id].value.clone(), self.copies_per_site(id));
         for (osd, zone) in self.candidate_sites().into_iter().filter(|(_, zone)| zones.contains(zone)) {
             self.set_place(osd, OsdPlace { zone, ..self.place(osd) });
         }
         // One site must be able to take writes alone, and stretching must not stop the writes of a degraded pool.
-        let is_writable = self.pgs.of_pool(id).all(|config| config.in_sync.len() >= copies.into());
+        let is_writable = self.placement.pgs.of_pool(id).all(|config| config.in_sync.len() >= copies.into());
         let min_size = if is_writable && present != Some(copies) { copies } else { pool.info.min_size.min(copies) };
         let min_size = (!self.has_automatic_redundancy()).then_some(min_size);
         let domain = if pool.failure_domain == FailureDomain::Zone { FailureDomain::Host } else { pool.failure_domain };
         self.set_scope(id, Scope { zone: None, ..pool.scope });
         self.set_copies(name, Some(2 * copies), min_size, Some(domain), true)?;
-        self.sites.pools.entry(id).or_insert_with(|| Stretch { primaries: zones[0].clone(), ..Stretch::default() });
-        self.sites.zones = Some(zones);
+        self.placement
+            .sites
+            .pools
+            .entry(id)
+            .or_insert_with(|| Stretch { primaries: zones[0].clone(), ..Stretch::default() });
+        self.placement.sites.zones = Some(zones);
         Ok(())
     }
 
@@ -112,7 +116,7 @@ impl ClusterState {
         candidates: &BTreeMap<OsdId, String>,
     ) -> Result<[String; 2], ControlError> {
         asked.iter().flatten().try_for_each(|zone| check_text("the zone's name", zone, false))?;
-        match (asked, &self.sites.zones) {
+        match (asked, &self.placement.sites.zones) {
             (Some([a, b]), _) if a == b => Err(invalid(format!("the two sites must differ, but both are {a}"))),
             (Some(asked), Some(sites @ [a, b])) if !asked.iter().all(|zone| sites.contains(zone)) => {
                 Err(wrong_state(format!("the cluster's sites are {a} and {b}, and all stretched pools must use them")))
@@ -144,8 +148,8 @@ impl ClusterState {
         }
         let scope = Scope { zone, ..self.scope_of(id) };
         // The default never leaves a single copy.
-        let replicas = replicas.unwrap_or(self.pools[&id].value.info.replicas.min(UNSTRETCHED_REPLICAS));
-        self.check_scope(&scope, replicas, self.pools[&id].value.failure_domain)?;
+        let replicas = replicas.unwrap_or(self.placement.pools[&id].value.info.replicas.min(UNSTRETCHED_REPLICAS));
+        self.check_scope(&scope, replicas, self.placement.pools[&id].value.failure_domain)?;
         check_copies(replicas, 1, self.osds_for(&scope).count())?;
         self.check_drives(&scope, replicas, "copies")?;
         Ok((scope, replicas))
@@ -164,14 +168,14 @@ impl ClusterState {
     }
 
     pub(super) fn forget_stretch(&mut self, pool: PoolId) {
-        self.sites.pools.remove(&pool);
-        if self.sites.pools.is_empty() {
-            self.sites.zones = None;
+        self.placement.sites.pools.remove(&pool);
+        if self.placement.sites.pools.is_empty() {
+            self.placement.sites.zones = None;
         }
     }
 
     fn prefer(&mut self, zone: &str) -> Result<(), ControlError> {
-        match &mut self.sites.zones {
+        match &mut self.placement.sites.zones {
             None => Err(wrong_state("the cluster has no sites; run `ashlar pool stretch` first")),
             Some([first, _]) if first == zone => Ok(()),
             Some([first, second]) if second == zone => {
@@ -186,7 +190,7 @@ impl ClusterState {
         check_text("the host's name", &host, false)?;
         check_text("the zone's name", &zone, true)?;
         if zone.is_empty() {
-            self.sites.hosts.remove(&host);
+            self.placement.sites.hosts.remove(&host);
             return Ok(());
         }
         if let Some(other) = self.zone_of_osds_on(&host).filter(|other| *other != zone) {
@@ -194,16 +198,16 @@ impl ClusterState {
                 "the OSDs of {host} are in zone {other}; move them with `ashlar osd place`"
             )));
         }
-        if self.sites.hosts.len() >= HOSTS_MAX && !self.sites.hosts.contains_key(&host) {
+        if self.placement.sites.hosts.len() >= HOSTS_MAX && !self.placement.sites.hosts.contains_key(&host) {
             return Err(limit(format!("at most {HOSTS_MAX} hosts without OSDs can have a zone")));
         }
-        self.sites.hosts.insert(host, zone);
+        self.placement.sites.hosts.insert(host, zone);
         Ok(())
     }
 
     /// A site's host keeps its zone when its last OSD is removed, so that the next disk gets it too.
     pub(in crate::state) fn keep_zone_of_host(&mut self, removed: OsdId) {
-        let (host, zone) = (self.osds[&removed].value.info.host.clone(), self.zone_of(removed).to_owned());
+        let (host, zone) = (self.placement.osds[&removed].value.info.host.clone(), self.zone_of(removed).to_owned());
         if self.site_names().any(|site| site == zone) && self.zone_of_osds_on(&host).is_none() {
             // A full list must not prevent the removal. Health then reports the OSD without a zone.
             let _ = self.place_host(host, zone);

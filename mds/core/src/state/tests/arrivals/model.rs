@@ -61,7 +61,7 @@ impl Model {
         let state = &self.cluster.state;
         for backing in state.backings().values().filter(|backing| !backing.has_volume() && backing.barrier.is_none()) {
             assert!(
-                backing.tail().is_none_or(|(tail, _)| state.layers.contains_key(&tail)),
+                backing.tail().is_none_or(|(tail, _)| state.volumes.layers().contains_key(&tail)),
                 "{backing:?} keeps its source"
             );
         }
@@ -130,7 +130,7 @@ impl Model {
             let is_same = |it: &&SnapshotRecord| real.snapshots.get(&it.name).is_some_and(|real| real.id == it.id);
             let mut disks: BTreeMap<_, _> =
                 self.disks.get_key_value("v").filter(|_| self.base.is_none()).into_iter().collect();
-            for snapshot in backup.volumes[&known].snapshots.values().filter(is_same) {
+            for snapshot in backup.volumes.table()[&known].snapshots.values().filter(is_same) {
                 // A restore sets the points of a mirror aside.
                 let is_kept = restored.snapshots.contains_key(&snapshot.name);
                 assert!(is_kept || snapshot.name.as_str().starts_with("mirror-"), "{snapshot:?}: {findings:?}");
@@ -231,7 +231,7 @@ impl Model {
             .fences
             .raise(&barrier.fences());
         self.cluster.ask(ControlRequest::BarrierPassed { barrier: barrier.id, pgs: barrier.pgs }).expect("noted");
-        self.layers.retain(|layer, _| self.cluster.state.layers.contains_key(layer));
+        self.layers.retain(|layer, _| self.cluster.state.volumes.layers().contains_key(layer));
     }
 
     fn migrate(&mut self, from: PoolId) {
@@ -397,7 +397,7 @@ fn every_volume_and_snapshot_keeps_its_contents_through_any_moves() {
             cluster.ask(ControlRequest::VolumeDelete { name: name(volume), with_snapshots: true }).expect("free");
         }
         cluster.pass_all_barriers();
-        assert_eq!((cluster.state.backings().len(), cluster.state.layers.len()), (0, 0), "seed {seed}");
+        assert_eq!((cluster.state.backings().len(), cluster.state.volumes.layers().len()), (0, 0), "seed {seed}");
     }
     assert!(branched > 10, "only {branched} transfers after a revert");
     assert!(moves > 60, "only {moves} cutovers with snapshots");

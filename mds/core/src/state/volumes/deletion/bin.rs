@@ -51,7 +51,7 @@ impl ClusterState {
 
     /// Being purged it is not in the bin any more, but still without a name.
     fn bin_record(&self, volume: VolumeId) -> Option<&BinRecord> {
-        self.volumes.get(&volume)?.bin.as_ref().filter(|_| !self.backing(volume).floor.closed)
+        self.volumes.table.get(&volume)?.bin.as_ref().filter(|_| !self.backing(volume).floor.closed)
     }
 
     /// For a restore: a volume may have been taken out of the bin since the backup, so the operator gets time to
@@ -59,12 +59,12 @@ impl ClusterState {
     pub(in crate::state) fn renew_bin(&mut self, now: u64) {
         const GRACE_SECONDS: u64 = 24 * 60 * 60;
         self.follow_bin_clock(now);
-        for id in &self.census.binned {
-            let Some(record) = self.volumes.get_mut(id).and_then(|volume| volume.bin.as_mut()) else { continue };
+        for id in &self.volumes.census.binned {
+            let Some(record) = self.volumes.table.get_mut(id).and_then(|volume| volume.bin.as_mut()) else { continue };
             let grace = record.expires_at.saturating_sub(record.deleted_at).min(GRACE_SECONDS);
             record.expires_at = record.expires_at.max(now.saturating_add(grace));
         }
-        for record in self.undo.values_mut() {
+        for record in self.volumes.undo.values_mut() {
             let grace = record.expires_at.saturating_sub(record.kept_at).min(GRACE_SECONDS);
             record.expires_at = record.expires_at.max(now.saturating_add(grace));
         }
@@ -72,8 +72,8 @@ impl ClusterState {
 
     /// Whether the leader has to record its time.
     pub(crate) fn is_bin_clock_due(&self, now: u64) -> bool {
-        let is_outdated = self.bin_clock.is_none_or(|recorded| recorded.abs_diff(now) >= CLOCK_PERIOD);
-        !(self.census.binned.is_empty() && self.undo.is_empty()) && is_outdated
+        let is_outdated = self.volumes.bin_clock.is_none_or(|recorded| recorded.abs_diff(now) >= CLOCK_PERIOD);
+        !(self.volumes.census.binned.is_empty() && self.volumes.undo.is_empty()) && is_outdated
     }
 
     /// B3: the last known time, if the clock has stepped from there to `now`. Nothing may expire until that is recorded.
@@ -82,10 +82,10 @@ impl ClusterState {
             return None;
         }
         let last_deletion = || {
-            let deleted = self.census.binned.iter().filter_map(|id| Some(self.bin_record(*id)?.deleted_at));
-            deleted.chain(self.undo.values().map(|record| record.kept_at)).max()
+            let deleted = self.volumes.census.binned.iter().filter_map(|id| Some(self.bin_record(*id)?.deleted_at));
+            deleted.chain(self.volumes.undo.values().map(|record| record.kept_at)).max()
         };
-        self.bin_clock.or_else(last_deletion).filter(|known| known.abs_diff(now) > CLOCK_GAP_MAX)
+        self.volumes.bin_clock.or_else(last_deletion).filter(|known| known.abs_diff(now) > CLOCK_GAP_MAX)
     }
 
     pub(in crate::state) fn bin_clock_set(&mut self, now: u64) -> Outcome {
@@ -95,25 +95,25 @@ impl ClusterState {
 
     /// For commands that bring their own time. Only a leader starts the clock.
     pub(super) fn follow_bin_clock(&mut self, now: u64) {
-        if self.bin_clock.is_some() {
+        if self.volumes.bin_clock.is_some() {
             self.advance_bin_clock(now);
         }
     }
 
     fn advance_bin_clock(&mut self, now: u64) {
         if let Some(before) = self.bin_clock_step(now) {
-            for id in &self.census.binned {
-                if let Some(record) = self.volumes.get_mut(id).and_then(|volume| volume.bin.as_mut()) {
+            for id in &self.volumes.census.binned {
+                if let Some(record) = self.volumes.table.get_mut(id).and_then(|volume| volume.bin.as_mut()) {
                     record.expires_at = now.saturating_add(record.expires_at.saturating_sub(before));
                     record.deleted_at = record.deleted_at.min(now);
                 }
             }
-            for record in self.undo.values_mut() {
+            for record in self.volumes.undo.values_mut() {
                 record.expires_at = now.saturating_add(record.expires_at.saturating_sub(before));
                 record.kept_at = record.kept_at.min(now);
             }
         }
-        self.bin_clock = Some(now);
+        self.volumes.bin_clock = Some(now);
     }
 
     pub(in crate::state) fn is_in_bin(&self, volume: VolumeId) -> bool {
@@ -122,20 +122,20 @@ impl ClusterState {
 
     /// It is restored or gone.
     pub(in crate::state) fn leave_bin(&mut self, volume: VolumeId) {
-        if self.census.binned.remove(&volume) {
-            self.census.expendable.remove(&volume);
+        if self.volumes.census.binned.remove(&volume) {
+            self.volumes.census.expendable.remove(&volume);
             self.volume_mut(volume).bin = None;
         }
     }
 
     pub(in crate::state) fn retention_of(&self, pool: PoolId) -> u64 {
-        let pool = &self.pools[&pool].value;
+        let pool = self.placement.pool(pool);
         let has_default = pool.retention == 0 && !pool.has_no_bin && self.level() >= Level::EIGHT;
         if has_default { DEFAULT_RETENTION } else { pool.retention }
     }
 
     pub(in crate::state) fn has_set_retention(&self, pool: PoolId) -> bool {
-        self.pools[&pool].value.retention > 0
+        self.placement.pool(pool).retention > 0
     }
 
     /// The seconds for which the pool keeps this volume, if it does. A volume that wipes its freed blocks has asked for
@@ -148,8 +148,7 @@ impl ClusterState {
 
     pub(in crate::state) fn pool_keep_deleted(&mut self, name: &Name, retention: u64) -> Outcome {
         let pool = self.pool_for_volume(Some(name))?;
-        self.pool_mut(pool).retention = check_retention(retention)?;
-        self.pool_mut(pool).has_no_bin = retention == 0 && self.level() >= Level::EIGHT;
+        self.set_retention(pool, check_retention(retention)?, retention == 0 && self.level() >= Level::EIGHT);
         self.done()
     }
 
@@ -180,11 +179,11 @@ impl ClusterState {
         let id = volume.id();
         self.follow_bin_clock(at);
         self.touch_owned(id);
-        self.census.binned.insert(id);
+        self.volumes.census.binned.insert(id);
         let provision = if is_default { self.provision_of(id) } else { Provision::Thin };
         let record = BinRecord { deleted_at: at, expires_at: at.saturating_add(retention), is_default, provision };
         self.volume_mut(id).bin = Some(record);
-        self.volume_names.remove(name);
+        self.volumes.names.remove(name);
         self.give_up_move(id);
         match self.is_leaving(id) {
             // It is brought back by the id that it has now.
@@ -192,23 +191,24 @@ impl ClusterState {
             false => self.end_worker(id),
         }
         if is_default {
-            self.census.expendable.insert(id);
+            self.volumes.census.expendable.insert(id);
             self.unreserve(id);
         }
-        Ok(ControlReply::Bin(self.bin_info(&self.volumes[&id]).into_iter().collect()))
+        Ok(ControlReply::Bin(self.bin_info(&self.volumes.table[&id]).into_iter().collect()))
     }
 
     /// By when they were deleted.
     pub(in crate::state) fn bin_list(&self) -> Outcome {
         let mut infos: Vec<BinInfo> =
-            self.census.binned.iter().filter_map(|id| self.bin_info(&self.volumes[id])).collect();
+            self.volumes.census.binned.iter().filter_map(|id| self.bin_info(&self.volumes.table[id])).collect();
         infos.sort_by_key(|info| (info.deleted_at, info.id));
         Ok(ControlReply::Bin(infos))
     }
 
     fn bin_info(&self, volume: &Volume) -> Option<BinInfo> {
         let bin = self.bin_record(volume.id())?;
-        let pool = self.pools.get(&self.backing_of(volume).pool).expect("a pool with volumes is not deleted");
+        let pool =
+            self.placement.pools().get(&self.backing_of(volume).pool).expect("a pool with volumes is not deleted");
         Some(BinInfo {
             id: volume.id(),
             name: volume.name.clone(),
@@ -226,14 +226,20 @@ impl ClusterState {
 
     /// How many there are, and their sizes together.
     pub fn bin_usage(&self) -> (u64, u64) {
-        let there = self.census.binned.iter().filter(|id| self.bin_record(**id).is_some());
-        let sizes = there.map(|id| self.volumes[id].size);
+        let there = self.volumes.census.binned.iter().filter(|id| self.bin_record(**id).is_some());
+        let sizes = there.map(|id| self.volumes.table[id].size);
         sizes.fold((0, 0), |(count, bytes), size| (count + 1, u64::saturating_add(bytes, size)))
     }
 
     /// The sizes of those that count as provisioned in a pool.
     pub(in crate::state) fn bin_bytes_of(&self, pool: PoolId) -> u64 {
-        let there = self.census.binned.iter().filter(|id| self.bin_record(**id).is_some()).map(|id| &self.volumes[id]);
+        let there = self
+            .volumes
+            .census
+            .binned
+            .iter()
+            .filter(|id| self.bin_record(**id).is_some())
+            .map(|id| &self.volumes.table[id]);
         there
             .filter(|volume| self.backing_of(volume).pool == pool && !volume.is_expendable())
             .map(|volume| volume.size)
@@ -246,17 +252,17 @@ impl ClusterState {
         let name = name.unwrap_or_else(|| record.name.clone());
         self.check_new_name(&name)?;
         let provision = record.bin.map_or(Provision::Thin, |bin| bin.provision);
-        let record = self.volumes.get_mut(&id).expect("looked up above");
+        let record = self.volumes.table.get_mut(&id).expect("looked up above");
         record.name = name.clone();
-        self.volume_names.insert(name, record.stable_id);
+        self.volumes.names.insert(name, record.stable_id);
         self.leave_bin(id);
         // The data matters more than the reservation, so the volume returns thin if that cannot be had.
-        if provision != Provision::Thin && self.check_reserve(self.volumes[&id].size).is_ok() {
+        if provision != Provision::Thin && self.check_reserve(self.volumes.table[&id].size).is_ok() {
             self.reserve_or_stay_thin(id);
-            self.set_eager(id, provision == Provision::Eager && self.check_eager(&self.volumes[&id]).is_ok());
+            self.set_eager(id, provision == Provision::Eager && self.check_eager(&self.volumes.table[&id]).is_ok());
         }
         self.touch_owned(id);
-        Ok(ControlReply::Volume(self.volume_info(&self.volumes[&id])))
+        Ok(ControlReply::Volume(self.volume_info(&self.volumes.table[&id])))
     }
 
     pub(in crate::state) fn bin_purge(&mut self, id: VolumeId) -> Outcome {
@@ -271,7 +277,7 @@ impl ClusterState {
         for id in volumes {
             // Restored meanwhile, or purged before: nothing to do.
             if self.bin_record(*id).is_some_and(|bin| bin.expires_at <= now) {
-                purged.extend(self.bin_info(&self.volumes[id]));
+                purged.extend(self.bin_info(&self.volumes.table[id]));
                 self.end(*id);
             }
         }
@@ -285,16 +291,16 @@ impl ClusterState {
     /// So many of those that have expired, the oldest ids first.
     pub fn bin_expired(&self, now: u64, most: usize) -> Vec<VolumeId> {
         let is_due = |id: &&VolumeId| self.bin_record(**id).is_some_and(|bin| bin.expires_at <= now);
-        self.census.binned.iter().filter(is_due).copied().take(most).collect()
+        self.volumes.census.binned.iter().filter(is_due).copied().take(most).collect()
     }
 
     pub(in crate::state) fn binned(&self, id: VolumeId) -> Result<&Volume, ControlError> {
-        let found = self.volumes.get(&id).filter(|volume| self.bin_record(volume.id()).is_some());
+        let found = self.volumes.table.get(&id).filter(|volume| self.bin_record(volume.id()).is_some());
         found.ok_or_else(|| not_found("volume in the bin", id))
     }
 
     pub(in crate::state) fn assert_bin(&self) {
-        for volume in self.volumes.values() {
+        for volume in self.volumes.table.values() {
             let Some(bin) = volume.bin else { continue };
             let name = &volume.name;
             assert!(volume.attachments.is_empty(), "B1: nobody has {name} while it is in the bin");

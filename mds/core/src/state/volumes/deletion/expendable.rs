@@ -55,14 +55,14 @@ impl Volume {
 impl ClusterState {
     /// A volume counts until its PGs have dropped it.
     pub(crate) fn has_expendable(&self) -> bool {
-        !self.census.expendable.is_empty() || !self.undo.is_empty()
+        !self.volumes.census.expendable.is_empty() || !self.volumes.undo.is_empty()
     }
 
     pub(in crate::state) fn make_room(&mut self, volumes: &[VolumeId], snapshots: &[SnapshotId]) -> Outcome {
         snapshots.iter().for_each(|id| self.drop_undo(*id));
         for id in volumes {
             // It may have been restored since the leader chose it.
-            if self.is_in_bin(*id) && self.volumes[id].is_expendable() {
+            if self.is_in_bin(*id) && self.volumes.table[id].is_expendable() {
                 self.end(*id);
             }
         }
@@ -84,7 +84,7 @@ impl ClusterState {
     /// Whether nothing is left of the volume once all that is expendable has been purged.
     fn goes_with_expendable(&self, backing: &Backing) -> bool {
         backing.floor.closed
-            || (self.census.expendable.contains(&backing.id) || self.is_kept(backing))
+            || (self.volumes.census.expendable.contains(&backing.id) || self.is_kept(backing))
                 && backing.clones.values().flatten().all(|id| self.goes_with_expendable(self.backing(*id)))
     }
 
@@ -93,8 +93,9 @@ impl ClusterState {
         let stays = |clone: &VolumeId| !self.goes_with_expendable(self.backing(*clone));
         let cloned = backing.clones.iter().filter(|(_, clones)| clones.iter().any(stays));
         let mut tips: Vec<LayerId> = cloned.map(|(layer, _)| *layer).collect();
-        if !self.census.expendable.contains(&backing.id) && !self.is_kept(backing) {
-            let snapshots = self.volumes.get(&backing.id).into_iter().flat_map(|volume| volume.snapshots.values());
+        if !self.volumes.census.expendable.contains(&backing.id) && !self.is_kept(backing) {
+            let snapshots =
+                self.volumes.table.get(&backing.id).into_iter().flat_map(|volume| volume.snapshots.values());
             let lasting = snapshots.filter(|snapshot| self.unused_undo(snapshot.id).is_none());
             tips.extend(lasting.map(|snapshot| snapshot.layer).chain([backing.top]));
             tips.extend(self.mode_base(backing.id).into_iter().chain(backing.arriving_tips()));
@@ -103,7 +104,12 @@ impl ClusterState {
     }
 
     fn expendable_volumes(&self) -> impl Iterator<Item = &Volume> {
-        self.census.expendable.iter().map(|id| &self.volumes[id]).filter(|volume| !self.backing_of(volume).floor.closed)
+        self.volumes
+            .census
+            .expendable
+            .iter()
+            .map(|id| &self.volumes.table[id])
+            .filter(|volume| !self.backing_of(volume).floor.closed)
     }
 
     /// Visits all that is expendable, and the ancestors of expendable clones.
@@ -126,7 +132,7 @@ impl ClusterState {
                 Candidate { what: Expendable::Volume(volume.id()), pool: self.backing_of(volume).pool, layers };
             found.push((volume.bin.map_or(0, |bin| bin.deleted_at), candidate));
         }
-        for (id, record) in &self.undo {
+        for (id, record) in &self.volumes.undo {
             let Some((volume, snapshot)) = self.unused_undo(*id) else { continue };
             let mut layers = below(volume.id(), Some(snapshot.layer));
             if layers.is_empty() {
@@ -151,22 +157,22 @@ impl ClusterState {
     /// Whether purging this would help to stay below a limit on volumes, layers or records that is nearly reached.
     pub(crate) fn crowds(&self, candidate: &Candidate) -> bool {
         let is_near = |count: usize, most: usize| count > most - most / LIMIT_PARTS;
-        is_near(self.layers.len(), LAYERS_MAX)
+        is_near(self.volumes.layers.len(), LAYERS_MAX)
             || matches!(candidate.what, Expendable::Volume(_))
                 && (is_near(self.backings().len(), VOLUMES_MAX)
-                    || is_near(self.census.volumes.of(candidate.pool), VOLUMES_PER_POOL_MAX)
-                    || self.records.is_near_limit(is_near))
+                    || is_near(self.volumes.census.volumes.of(candidate.pool), VOLUMES_PER_POOL_MAX)
+                    || self.access.records().is_near_limit(is_near))
     }
 
     /// Makes the caller of a request that has outrun the leader's purges wait for them, instead of refusing it.
     pub(in crate::state) fn wait_for_purge(&self, pool: Option<PoolId>) -> Result<(), ControlError> {
         let is_there = |id: &VolumeId| pool.is_none_or(|pool| self.backing(*id).pool == pool);
-        if self.census.expendable.iter().any(is_there) { Err(ControlError::Busy) } else { Ok(()) }
+        if self.volumes.census.expendable.iter().any(is_there) { Err(ControlError::Busy) } else { Ok(()) }
     }
 
     /// If a pool has volumes, and purges would remove them all, the volumes that are still to be purged for that.
     pub(crate) fn expendable_remains_of(&self, name: &Name) -> Option<Vec<Expendable>> {
-        let pool = self.pool_for_volume(Some(name)).ok().filter(|pool| self.census.volumes.of(*pool) > 0)?;
+        let pool = self.pool_for_volume(Some(name)).ok().filter(|pool| self.volumes.census.volumes.of(*pool) > 0)?;
         if !self.backings().values().filter(|it| it.pool == pool).all(|backing| self.goes_with_expendable(backing)) {
             return None;
         }

@@ -56,7 +56,7 @@ impl ClusterState {
         self.revise_reserve(id, false);
         self.raise_floor(id, |_| {});
         let name = self.add_undo(id, layer, revision, before, retention);
-        let volume = &self.volumes[&id];
+        let volume = &self.volumes.table[&id];
         Ok(ControlReply::Snapshot(self.snapshot_info(volume, &volume.snapshots[&name])))
     }
 
@@ -69,7 +69,7 @@ impl ClusterState {
         before: Replacement,
         retention: u64,
     ) -> Name {
-        let now = self.asked_at.unwrap_or_else(|| self.trail.newest_time());
+        let now = self.access.command_time();
         self.follow_bin_clock(now);
         let id = SnapshotId(self.next.snapshot);
         self.next.snapshot += 1;
@@ -81,27 +81,27 @@ impl ClusterState {
             SnapshotRecord { id, name: name.clone(), layer, size, taken_at, revision, owner: None, run: None };
         record.snapshots.insert(name.clone(), snapshot);
         let expires_at = now.saturating_add(retention);
-        self.undo.insert(id, UndoRecord { volume, name: name.clone(), kept_at: now, expires_at });
+        self.volumes.undo.insert(id, UndoRecord { volume, name: name.clone(), kept_at: now, expires_at });
         name
     }
 
     /// A snapshot that a tenant has adopted is the tenant's, and stays.
     pub(in crate::state) fn undo_of(&self, snapshot: &SnapshotRecord) -> Option<&UndoRecord> {
-        self.undo.get(&snapshot.id).filter(|_| snapshot.owner.is_none())
+        self.volumes.undo.get(&snapshot.id).filter(|_| snapshot.owner.is_none())
     }
 
     /// The volume has got another backing.
     pub(in crate::state) fn move_undo(&mut self, to: VolumeId) {
-        for snapshot in self.volumes[&to].snapshots.values() {
-            if let Some(record) = self.undo.get_mut(&snapshot.id) {
+        for snapshot in self.volumes.table[&to].snapshots.values() {
+            if let Some(record) = self.volumes.undo.get_mut(&snapshot.id) {
                 record.volume = to;
             }
         }
     }
 
     fn undo_snapshot(&self, id: SnapshotId) -> Option<(&Volume, &SnapshotRecord)> {
-        let record = self.undo.get(&id)?;
-        let volume = self.volumes.get(&record.volume)?;
+        let record = self.volumes.undo.get(&id)?;
+        let volume = self.volumes.table.get(&record.volume)?;
         let snapshot = volume.snapshots.get(&record.name).filter(|it| it.id == id && it.owner.is_none())?;
         Some((volume, snapshot))
     }
@@ -112,26 +112,26 @@ impl ClusterState {
     }
 
     fn is_undo_due(&self, id: SnapshotId, now: u64) -> bool {
-        let Some((volume, snapshot)) = self.undo_snapshot(id) else { return self.undo.contains_key(&id) };
+        let Some((volume, snapshot)) = self.undo_snapshot(id) else { return self.volumes.undo.contains_key(&id) };
         let is_in_the_way = || {
             let stack = || self.chain(self.backing_of(volume).top);
             volume.snapshots.len() + SPARE_LAYERS > STACK_LAYERS_MAX
                 && stack().count() + SPARE_LAYERS > STACK_LAYERS_MAX
                 && stack().any(|layer| layer == snapshot.layer)
         };
-        (self.undo[&id].expires_at <= now || is_in_the_way()) && !self.is_snapshot_in_use(volume, snapshot)
+        (self.volumes.undo[&id].expires_at <= now || is_in_the_way()) && !self.is_snapshot_in_use(volume, snapshot)
     }
 
     /// Up to `most` undo snapshots that are to be deleted, the oldest first.
     pub fn undo_expired(&self, now: u64, most: usize) -> Vec<SnapshotId> {
-        self.undo.keys().copied().filter(|id| self.is_undo_due(*id, now)).take(most).collect()
+        self.volumes.undo.keys().copied().filter(|id| self.is_undo_due(*id, now)).take(most).collect()
     }
 
     pub(in crate::state) fn undo_expire(&mut self, snapshots: &[SnapshotId], now: u64) -> Outcome {
         for id in snapshots {
             if self.is_undo_due(*id, now) {
                 self.drop_undo(*id);
-                self.undo.remove(id);
+                self.volumes.undo.remove(id);
             }
         }
         self.done()

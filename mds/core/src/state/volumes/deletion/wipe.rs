@@ -73,6 +73,10 @@ impl Wipes {
 }
 
 impl ClusterState {
+    pub(in crate::state) fn wished_wipes(&self) -> Vec<Wipe> {
+        self.volumes.wipes.wished()
+    }
+
     /// Also of one that is being deleted already.
     pub(in crate::state) fn volume_wipe(&mut self, name: &Name, with_snapshots: bool, at: u64) -> Outcome {
         let volume = self.volume(name)?;
@@ -99,7 +103,7 @@ impl ClusterState {
                 all.push(ancestor);
             }
         }
-        if self.wipes.waiting(volume).is_none() {
+        if self.volumes.wipes.waiting(volume).is_none() {
             self.make_room_for_wipes(all.len())?;
             self.add_wipes(volume, &all, at);
             if !is_closed {
@@ -107,7 +111,7 @@ impl ClusterState {
             }
             all.iter().for_each(|(id, _)| self.purge_expendable_clones(*id));
         }
-        let own = self.wipes.all.values().filter(|record| all.contains(&(record.volume, record.pool)));
+        let own = self.volumes.wipes.all.values().filter(|record| all.contains(&(record.volume, record.pool)));
         Ok(ControlReply::Wipes(own.map(|record| self.wipe_info(record)).collect()))
     }
 
@@ -116,7 +120,7 @@ impl ClusterState {
         let formers: Vec<_> = self.formers(volume).collect();
         // A cutover cannot be refused, so the limit may be exceeded by the moves that are under way.
         let _ = self.make_room_for_wipes(formers.len());
-        self.add_wipes(volume, &formers, self.trail.newest_time());
+        self.add_wipes(volume, &formers, self.access.newest_audit_time());
     }
 
     /// Call this when a volume has stopped reading its ancestors. If it is encrypted, they would leave its contents on the
@@ -127,7 +131,7 @@ impl ClusterState {
         if !ancestors.is_empty() {
             // The end of a job cannot be refused either.
             let _ = self.make_room_for_wipes(ancestors.len());
-            self.add_wipes(volume, &ancestors, self.trail.newest_time());
+            self.add_wipes(volume, &ancestors, self.access.newest_audit_time());
         }
     }
 
@@ -136,7 +140,7 @@ impl ClusterState {
         let ancestors = self.origins(self.backing(volume)).map(|origin| self.backing(origin.volume));
         ancestors
             .take_while(|it| {
-                !it.has_volume() && self.rules().wipes_deleted_ancestors() && !self.sources.contains_key(&it.id)
+                !it.has_volume() && self.rules().wipes_deleted_ancestors() && !self.volumes.sources.contains_key(&it.id)
             })
             .map(|it| (it.id, it.pool))
             .collect()
@@ -158,15 +162,18 @@ impl ClusterState {
 
     /// Adds a record for each of these ids of the volume, unless one is waiting already.
     fn add_wipes(&mut self, of: VolumeId, ids: &[(VolumeId, PoolId)], asked_at: u64) {
-        let (name, size) = (self.volumes[&of].name.clone(), self.volumes[&of].size);
+        let (name, size) = (self.volumes.table[&of].name.clone(), self.volumes.table[&of].size);
         for (volume, pool) in ids.iter().copied() {
-            if self.wipes.waiting(volume).is_some() {
+            if self.volumes.wipes.waiting(volume).is_some() {
                 continue;
             }
-            let id = WipeId(self.wipes.next);
-            self.wipes.next += 1;
+            let id = WipeId(self.volumes.wipes.next);
+            self.volumes.wipes.next += 1;
             let (name, clones) = (name.clone(), self.other_clones(volume, of, ids));
-            self.wipes.all.insert(id, WipeRecord { id, volume, name, pool, size, asked_at, clones, parts: None });
+            self.volumes
+                .wipes
+                .all
+                .insert(id, WipeRecord { id, volume, name, pool, size, asked_at, clones, parts: None });
             if !self.backings().contains_key(&volume) {
                 self.begin_wipe(volume);
             }
@@ -175,22 +182,28 @@ impl ClusterState {
 
     /// The oldest that are done make room; those that are not are never forgotten by themselves.
     fn make_room_for_wipes(&mut self, more: usize) -> Result<(), ControlError> {
-        let needed = (self.wipes.all.len() + more).saturating_sub(WIPES_MAX);
-        let done = self.wipes.all.values().filter(|record| record.is_done());
+        let needed = (self.volumes.wipes.all.len() + more).saturating_sub(WIPES_MAX);
+        let done = self.volumes.wipes.all.values().filter(|record| record.is_done());
         let oldest: Vec<WipeId> = done.map(|record| record.id).take(needed).collect();
         if oldest.len() < needed {
             return Err(unavailable(format!("{WIPES_MAX} volumes are being wiped, which is the limit")));
         }
-        self.wipes.all.retain(|id, _| !oldest.contains(id));
+        self.volumes.wipes.all.retain(|id, _| !oldest.contains(id));
         Ok(())
     }
 
     /// No layer of it is left with those who are in sync: now everybody wipes, and who is absent when it is back and has heard of it.
     pub(in crate::state) fn begin_wipe(&mut self, volume: VolumeId) {
-        let Some(id) = self.wipes.waiting(volume) else { return };
+        let Some(id) = self.volumes.wipes.waiting(volume) else { return };
         // Of one that was removed nothing is to be expected.
-        let parts = self.osds.keys().filter(|osd| !self.is_removed(**osd)).map(|osd| (*osd, Part::Awaited)).collect();
-        self.wipes.all.get_mut(&id).expect("found by this id").parts = Some(parts);
+        let parts = self
+            .placement
+            .osds()
+            .keys()
+            .filter(|osd| !self.is_removed(**osd))
+            .map(|osd| (*osd, Part::Awaited))
+            .collect();
+        self.volumes.wipes.all.get_mut(&id).expect("found by this id").parts = Some(parts);
         self.touch_view();
     }
 
@@ -198,7 +211,7 @@ impl ClusterState {
     pub(in crate::state) fn wipe_done(&mut self, osd: OsdId, wipes: &[WipeId], report: WipeReport) -> Outcome {
         let mut is_news = false;
         for id in wipes {
-            let parts = self.wipes.all.get_mut(id).and_then(|record| record.parts.as_mut());
+            let parts = self.volumes.wipes.all.get_mut(id).and_then(|record| record.parts.as_mut());
             if let Some(part @ Part::Awaited) = parts.and_then(|parts| parts.get_mut(&osd)) {
                 *part = Part::Told(report);
                 is_news = true;
@@ -213,7 +226,7 @@ impl ClusterState {
 
     /// Takes a record away that is done. One that waits for OSDs: nobody waits for those any more, if so it is wished.
     pub(in crate::state) fn wipe_forget(&mut self, id: WipeId, give_up: bool) -> Outcome {
-        let record = self.wipes.all.get(&id).ok_or_else(|| not_found("wipe", id))?;
+        let record = self.volumes.wipes.all.get(&id).ok_or_else(|| not_found("wipe", id))?;
         let name = record.name.clone();
         let Some(parts) = &record.parts else {
             return Err(wrong_state(format!(
@@ -221,7 +234,7 @@ impl ClusterState {
             )));
         };
         if record.is_done() {
-            self.wipes.all.remove(&id);
+            self.volumes.wipes.all.remove(&id);
             return self.done();
         }
         if !give_up {
@@ -231,21 +244,21 @@ impl ClusterState {
         }
         let given_up = |part: Part| if matches!(part, Part::Awaited) { Part::GivenUp } else { part };
         let parts = parts.iter().map(|(osd, part)| (*osd, given_up(*part))).collect();
-        self.wipes.all.get_mut(&id).expect("looked up above").parts = Some(parts);
+        self.volumes.wipes.all.get_mut(&id).expect("looked up above").parts = Some(parts);
         self.touch_view();
         self.wipe_reply(id)
     }
 
     fn wipe_reply(&self, id: WipeId) -> Outcome {
-        Ok(ControlReply::Wipes(vec![self.wipe_info(&self.wipes.all[&id])]))
+        Ok(ControlReply::Wipes(vec![self.wipe_info(&self.volumes.wipes.all[&id])]))
     }
 
     pub(in crate::state) fn wipe_list(&self) -> Outcome {
-        Ok(ControlReply::Wipes(self.wipes.all.values().map(|record| self.wipe_info(record)).collect()))
+        Ok(ControlReply::Wipes(self.volumes.wipes.all.values().map(|record| self.wipe_info(record)).collect()))
     }
 
     fn wipe_info(&self, record: &WipeRecord) -> WipeInfo {
-        let is_up = |osd: &OsdId| self.osds.get(osd).is_some_and(|osd| osd.value.info.up);
+        let is_up = |osd: &OsdId| self.placement.osds().get(osd).is_some_and(|osd| osd.value.info.up);
         let part = |(osd, part): (&OsdId, &Part)| WipePart {
             osd: *osd,
             up: is_up(osd),
@@ -272,11 +285,12 @@ impl ClusterState {
     }
 
     pub(in crate::state) fn assert_wipes(&self) {
-        for (id, record) in &self.wipes.all {
-            assert!(*id == record.id && id.0 < self.wipes.next, "{id} is filed where it belongs");
+        for (id, record) in &self.volumes.wipes.all {
+            assert!(*id == record.id && id.0 < self.volumes.wipes.next, "{id} is filed where it belongs");
             let has_backing = self.backings().contains_key(&record.volume);
             assert!(has_backing == record.parts.is_none(), "V1: {id} begins when its volume is gone");
-            let is_ending = self.volumes.get(&record.volume).is_none_or(|volume| self.backing_of(volume).floor.closed);
+            let is_ending =
+                self.volumes.table.get(&record.volume).is_none_or(|volume| self.backing_of(volume).floor.closed);
             assert!(is_ending, "V1: the volume of {id} is deleted");
         }
     }

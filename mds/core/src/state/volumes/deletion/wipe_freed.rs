@@ -30,7 +30,7 @@ impl ClusterState {
     /// Returns whether the setting has changed.
     pub(in crate::state) fn set_wipe_freed(&mut self, volume: VolumeId, on: bool) -> bool {
         self.backing_mut(volume).wipe_freed = on;
-        if on { self.census.wiping.insert(volume) } else { self.census.wiping.remove(&volume) }
+        if on { self.volumes.census.wiping.insert(volume) } else { self.volumes.census.wiping.remove(&volume) }
     }
 
     pub(in crate::state) fn volume_set_wipe_freed(&mut self, names: &[Name], on: bool) -> Outcome {
@@ -55,27 +55,27 @@ impl ClusterState {
         if is_news && on {
             self.begin_sweep();
         }
-        Ok(ControlReply::Volumes(volumes.iter().map(|volume| self.volume_info(&self.volumes[volume])).collect()))
+        Ok(ControlReply::Volumes(volumes.iter().map(|volume| self.volume_info(&self.volumes.table[volume])).collect()))
     }
 
     /// It was just made: nobody has written to it.
     pub(in crate::state) fn wipe_from_the_start(&mut self, volume: VolumeId) {
         self.set_wipe_freed(volume, true);
         self.touch_wiping();
-        if self.wiping.sweep == 0 {
+        if self.volumes.wiping.sweep == 0 {
             self.begin_sweep();
         }
     }
 
     /// W3. Of the view that was just touched.
     fn begin_sweep(&mut self) {
-        self.wiping.sweep += 1;
-        self.wiping.sweep_since = self.wiping.modified;
+        self.volumes.wiping.sweep += 1;
+        self.volumes.wiping.sweep_since = self.volumes.wiping.modified;
     }
 
     /// Whether an OSD that knows this view has heard that it has to look at all that is free. Before that it says that nothing waits to be wiped.
     pub(crate) fn has_heard_of_sweep(&self, view: Revision) -> bool {
-        view >= self.wiping.sweep_since
+        view >= self.volumes.wiping.sweep_since
     }
 
     /// A clone was made.
@@ -95,7 +95,7 @@ impl ClusterState {
 
     /// W2
     pub(in crate::state) fn layer_made(&mut self) {
-        if self.wiping.sweep > 0 {
+        if self.volumes.wiping.sweep > 0 {
             self.touch_wiping();
         }
     }
@@ -108,15 +108,17 @@ impl ClusterState {
     }
 
     fn touch_wiping(&mut self) {
-        self.wiping.modified = self.touch_view();
+        self.volumes.wiping.modified = self.touch_view();
     }
 
     /// W2
     pub(in crate::state) fn wipe_freed_since(&self, revision: Revision) -> Option<FreedWipes> {
-        let Sweeps { sweep, modified, .. } = &self.wiping;
+        let Sweeps { sweep, modified, .. } = &self.volumes.wiping;
         (*modified > revision).then(|| {
             let mut layers = IdSet::default();
-            for (layer, _) in self.layers.iter().filter(|(_, record)| self.census.wiping.contains(&record.volume)) {
+            for (layer, _) in
+                self.volumes.layers.iter().filter(|(_, record)| self.volumes.census.wiping.contains(&record.volume))
+            {
                 layers.insert(*layer, *layer);
             }
             FreedWipes { layers, known_below: LayerId(self.next.layer), sweep: *sweep }
@@ -124,6 +126,9 @@ impl ClusterState {
     }
 
     pub(in crate::state) fn assert_wipe_freed(&self) {
-        assert!(self.census.wiping.is_empty() || self.wiping.sweep > 0, "W3: there are volumes that wipe");
+        assert!(
+            self.volumes.census.wiping.is_empty() || self.volumes.wiping.sweep > 0,
+            "W3: there are volumes that wipe"
+        );
     }
 }

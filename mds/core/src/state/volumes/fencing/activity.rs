@@ -14,12 +14,12 @@ impl ClusterState {
 
     /// Without the gateways' reports, which only the leader has.
     pub fn activity(&self) -> ActivityStatus {
-        let released = self.volumes.iter().map(|(backing, description, _)| (backing.id, description.released));
+        let released = self.volumes.table.iter().map(|(backing, description, _)| (backing.id, description.released));
         ActivityStatus {
             revision: Revision(self.applied),
             next_volume: VolumeId(self.next.volume),
             released: released.filter(|(_, at)| *at != Revision(0)).collect(),
-            gateways: self.gateways.keys().map(|name| (name.clone(), None)).collect(),
+            gateways: self.volumes.gateways.keys().map(|name| (name.clone(), None)).collect(),
         }
     }
 }

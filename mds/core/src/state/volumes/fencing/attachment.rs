@@ -139,7 +139,7 @@ impl ClusterState {
 
     /// The same once more is the same answer; a gateway has one attachment of a volume, which is not changed under its users.
     fn check_same_mode(&self, volume: VolumeId, present: AttachmentId, read_only: bool) -> Result<(), ControlError> {
-        let record = &self.volumes[&volume];
+        let record = &self.volumes.table[&volume];
         let attachment = &record.attachments[&present];
         if attachment.read_only == read_only {
             return Ok(());
@@ -159,7 +159,7 @@ impl ClusterState {
         }
         let Some(kept) = kept else { return };
         let counts_tenures = self.level() >= Level::EIGHT;
-        let record = self.volumes.get_mut(&volume).expect("the caller looked it up");
+        let record = self.volumes.table.get_mut(&volume).expect("the caller looked it up");
         let attachment = record.attachments.get_mut(&kept).expect("the caller looked it up");
         attachment.shared = false;
         attachment.read_only = read_only;
@@ -185,7 +185,7 @@ impl ClusterState {
         policy: ExportPolicy,
     ) -> Outcome {
         let tenure = u32::from(self.level() >= Level::EIGHT);
-        let record = self.volumes.get_mut(&volume).expect("the caller looked it up");
+        let record = self.volumes.table.get_mut(&volume).expect("the caller looked it up");
         let alike = record.attachments.values().filter(|a| a.snapshot.is_some() == snapshot.is_some()).count();
         if alike >= ATTACHMENTS_PER_VOLUME_MAX {
             let of = if snapshot.is_some() { "the snapshots of a volume can have" } else { "a volume can have" };
@@ -210,9 +210,9 @@ impl ClusterState {
             local_users: local_users(&policy),
             tenure,
         };
-        self.census.attachments.add(volume, &attachment);
+        self.volumes.census.attachments.add(volume, &attachment);
         record.attachments.insert(id, attachment);
-        self.census.attached.insert(volume);
+        self.volumes.census.attached.insert(volume);
         if !read_only {
             self.mark_mirror_writable(volume);
         }
@@ -231,7 +231,7 @@ impl ClusterState {
         }
         let (volume, id) = (volume.id(), attachment.id);
         self.volume_mut(volume).attachments.get_mut(&id).expect("looked up above").overwrites = true;
-        self.census.overwritten.insert(volume);
+        self.volumes.census.overwritten.insert(volume);
         self.done()
     }
 
@@ -271,15 +271,15 @@ impl ClusterState {
         if was_granted {
             self.next_generation(volume, id);
         }
-        let record = self.volumes.get_mut(&volume).expect("looked up above");
+        let record = self.volumes.table.get_mut(&volume).expect("looked up above");
         let attachment = record.attachments.get_mut(&id).expect("looked up above");
         attachment.boot = BootId(0);
         if to != from {
             // Whom another gateway has replaced may have it again.
             attachment.replaced.clear();
-            self.census.attachments.remove(volume, attachment);
+            self.volumes.census.attachments.remove(volume, attachment);
             attachment.gateway = to;
-            self.census.attachments.add(volume, attachment);
+            self.volumes.census.attachments.add(volume, attachment);
             self.policy_moved(volume, id);
         }
         self.attachment_reply(volume, id)
@@ -301,7 +301,7 @@ impl ClusterState {
         let session = SessionId(self.next.session);
         self.next.session += 1;
         let has_floor = self.backing(volume).barrier.is_none();
-        let record = self.volumes.get_mut(&volume).expect("looked up above");
+        let record = self.volumes.table.get_mut(&volume).expect("looked up above");
         let attachment = record.attachments.get_mut(&id).expect("looked up above");
         if held {
             attachment.replaced.insert(holder);
@@ -373,10 +373,10 @@ impl ClusterState {
         check_text("the gateway's name", &gateway, false)?;
         check_text("the NBD address", &nbd_address, true)?;
         check_text("the NBD socket's path", &nbd_socket, true)?;
-        if self.gateways.len() >= GATEWAYS_MAX && !self.gateways.contains_key(&gateway) {
+        if self.volumes.gateways.len() >= GATEWAYS_MAX && !self.volumes.gateways.contains_key(&gateway) {
             return Err(limit(format!("the cluster has reached the limit of {GATEWAYS_MAX} gateways")));
         }
-        self.gateways.insert(gateway, GatewayRecord { boot, nbd_address, nbd_socket });
+        self.volumes.gateways.insert(gateway, GatewayRecord { boot, nbd_address, nbd_socket });
         self.done()
     }
 
@@ -384,14 +384,21 @@ impl ClusterState {
         if let Some(attachment) = self.attachment_list(Some(gateway)).first() {
             return Err(attached(&attachment.name, gateway));
         }
-        if self.gateways.remove(gateway).is_some() { self.done() } else { self.unchanged() }
+        if self.volumes.gateways.remove(gateway).is_some() { self.done() } else { self.unchanged() }
     }
 
     pub(in crate::state) fn attachment_list(&self, gateway: Option<&str>) -> Vec<AttachmentInfo> {
         let Some(gateway) = gateway else {
-            return self.census.attached.iter().flat_map(|id| self.attachment_infos(&self.volumes[id])).collect();
+            return self
+                .volumes
+                .census
+                .attached
+                .iter()
+                .flat_map(|id| self.attachment_infos(&self.volumes.table[id]))
+                .collect();
         };
-        let own = self.census.attachments.of(gateway).iter().map(|(volume, id)| (&self.volumes[volume], id));
+        let own =
+            self.volumes.census.attachments.of(gateway).iter().map(|(volume, id)| (&self.volumes.table[volume], id));
         own.map(|(volume, id)| self.attachment_info(volume, &volume.attachments[id])).collect()
     }
 
@@ -400,11 +407,11 @@ impl ClusterState {
     }
 
     pub(crate) fn attachment_count(&self) -> u64 {
-        self.census.attachments.total() as u64
+        self.volumes.census.attachments.total() as u64
     }
 
     pub(crate) fn has_gateway(&self, name: &str) -> bool {
-        self.gateways.contains_key(name)
+        self.volumes.gateways.contains_key(name)
     }
 
     /// Those that have registered. Whether they are up, and where, only the leader knows.
@@ -414,13 +421,13 @@ impl ClusterState {
             host: String::new(),
             up: false,
             nbd_address: record.nbd_address.clone(),
-            attachments: self.census.attachments.of(name).len() as u64,
+            attachments: self.volumes.census.attachments.of(name).len() as u64,
         };
-        self.gateways.iter().map(info).collect()
+        self.volumes.gateways.iter().map(info).collect()
     }
 
     pub(super) fn attachment_info(&self, volume: &Volume, attachment: &AttachmentRecord) -> AttachmentInfo {
-        let gateway = self.gateways.get(&attachment.gateway);
+        let gateway = self.volumes.gateways.get(&attachment.gateway);
         AttachmentInfo {
             id: attachment.id,
             volume: volume.id(),
@@ -468,38 +475,38 @@ impl ClusterState {
     }
 
     pub(super) fn attachment_reply(&self, volume: VolumeId, attachment: AttachmentId) -> Outcome {
-        let volume = &self.volumes[&volume];
+        let volume = &self.volumes.table[&volume];
         Ok(ControlReply::Attachment(self.attachment_info(volume, &volume.attachments[&attachment])))
     }
 
     fn attachment_ids(&self, volume: VolumeId, wanted: impl Fn(&AttachmentRecord) -> bool) -> Vec<AttachmentId> {
-        self.volumes[&volume].attachments.values().filter(|a| wanted(a)).map(|a| a.id).collect()
+        self.volumes.table[&volume].attachments.values().filter(|a| wanted(a)).map(|a| a.id).collect()
     }
 
     /// Ends attachments and fences what their processes may still have on its way.
     pub(in crate::state) fn end_attachments(&mut self, volume: VolumeId, ended: &[AttachmentId]) {
-        let record = self.volumes.get_mut(&volume).expect("the caller looked it up");
+        let record = self.volumes.table.get_mut(&volume).expect("the caller looked it up");
         let gone: Vec<AttachmentRecord> = ended.iter().filter_map(|id| record.attachments.remove(id)).collect();
-        gone.iter().for_each(|attachment| self.census.attachments.remove(volume, attachment));
+        gone.iter().for_each(|attachment| self.volumes.census.attachments.remove(volume, attachment));
         if record.attachments.is_empty() {
-            self.census.attached.remove(&volume);
+            self.volumes.census.attached.remove(&volume);
         }
         if record.overwriter().is_none() {
-            self.census.overwritten.remove(&volume);
+            self.volumes.census.overwritten.remove(&volume);
         }
         if gone.iter().any(|attachment| attachment.policy.is_some()) {
             self.touch_terms();
         }
         if gone.iter().any(|attachment| attachment.snapshot.is_none()) {
             self.note_release(volume);
-            self.redivide_limits(volume, self.volumes[&volume].own_attachments().count());
+            self.redivide_limits(volume, self.volumes.table[&volume].own_attachments().count());
         }
         self.end_shrink_with_attachments(volume);
         if !gone.iter().any(|a| a.opened) {
             return;
         }
         let is_renewed = gone.iter().any(|a| a.opened && a.snapshot.is_none()) && self.drop_written(volume);
-        let living = self.volumes[&volume].attachments.keys().next().copied();
+        let living = self.volumes.table[&volume].attachments.keys().next().copied();
         let next = AttachmentId(self.next.attachment);
         let oldest = living.into_iter().chain(self.worker_attachment(volume)).min().unwrap_or(next);
         self.raise_floor(volume, |floor| {
@@ -519,7 +526,7 @@ impl ClusterState {
     /// Fences the process that holds an attachment, so that another can have it.
     fn next_generation(&mut self, volume: VolumeId, id: AttachmentId) {
         self.end_shrink_with_process(volume, id);
-        let record = self.volumes.get_mut(&volume).expect("the caller looked it up");
+        let record = self.volumes.table.get_mut(&volume).expect("the caller looked it up");
         let attachment = record.attachments.get_mut(&id).expect("the caller looked it up");
         attachment.generation = Generation(attachment.generation.0.saturating_add(1));
         attachment.boot = BootId(0);

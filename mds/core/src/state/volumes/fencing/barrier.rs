@@ -16,13 +16,13 @@ impl ClusterState {
     pub(in crate::state) fn raise_floor(&mut self, volume: VolumeId, raise: impl FnOnce(&mut Floor)) {
         self.touch_view();
         let size = self.describe(self.backing(volume)).size;
-        let backing = self.volumes.backing_mut(volume);
+        let backing = self.volumes.table.backing_mut(volume);
         raise(&mut backing.floor);
         backing.floor.stack_revision = backing.floor.stack_revision.max(backing.stack_revision);
         backing.extend_span(size);
         let id = self.next.barrier;
         self.next.barrier += 1;
-        let replaced = backing.barrier.replace(id).and_then(|replaced| self.barriers.remove(&replaced));
+        let replaced = backing.barrier.replace(id).and_then(|replaced| self.volumes.barriers.remove(&replaced));
         let floor = backing.floor.clone();
         let mut gone = if floor.closed { self.ids_gone_with(volume) } else { IdSet::default() };
         let mut retire = self.retired_ids(self.backing(volume));
@@ -37,18 +37,18 @@ impl ClusterState {
             None => {}
         }
         let pgs = self.pgs_of_volume(self.backing(volume));
-        self.barriers.insert(id, Barrier { id, volume, floor, gone, retire, pgs });
+        self.volumes.barriers.insert(id, Barrier { id, volume, floor, gone, retire, pgs });
     }
 
     /// For PGs that have missed barriers which are passed. Each volume of the pool has a pending one: together these retire all ids that no layer of
     /// the pool has, each the gaps below its own layers, so that none grows with the pool.
     pub(in crate::state) fn retire_the_dead(&mut self, pool: PoolId) {
-        let of_pool = self.layers.iter().map(|(id, layer)| (id.0, self.backing(layer.volume)));
+        let of_pool = self.volumes.layers.iter().map(|(id, layer)| (id.0, self.backing(layer.volume)));
         let mut living: Vec<_> = of_pool.filter(|(_, v)| v.pool == pool).map(|(id, v)| (id, v.barrier)).collect();
         living.extend(living.last().map(|(_, barrier)| (self.next.layer, *barrier)));
         let mut first = 1;
         for (id, barrier) in living {
-            let barrier = barrier.and_then(|id| self.barriers.get_mut(&id)).expect("the caller has raised it");
+            let barrier = barrier.and_then(|id| self.volumes.barriers.get_mut(&id)).expect("the caller has raised it");
             if first < id {
                 barrier.retire.insert(LayerId(first), LayerId(id - 1));
             }
@@ -63,7 +63,7 @@ impl ClusterState {
         living.extend(living.last().map(|(_, barrier)| (self.next.volume, *barrier)));
         let mut first = 1;
         for (id, barrier) in living {
-            let barrier = barrier.and_then(|id| self.barriers.get_mut(&id)).expect("the caller has raised it");
+            let barrier = barrier.and_then(|id| self.volumes.barriers.get_mut(&id)).expect("the caller has raised it");
             if first < id {
                 barrier.gone.insert(VolumeId(first), VolumeId(id - 1));
             }
@@ -85,7 +85,7 @@ impl ClusterState {
 
     /// A barrier that isn't known was passed or replaced before: the answer to a late or repeated message is the same.
     pub(in crate::state) fn barrier_passed(&mut self, id: u64, pgs: &[PgId]) -> Outcome {
-        let Some(barrier) = self.barriers.get_mut(&id) else {
+        let Some(barrier) = self.volumes.barriers.get_mut(&id) else {
             return self.unchanged();
         };
         if !remove_passed(&mut barrier.pgs, pgs) {
@@ -94,7 +94,7 @@ impl ClusterState {
         let (volume, is_passed) = (barrier.volume, barrier.pgs.is_empty());
         self.note_barrier_passed(pgs);
         if is_passed {
-            self.barriers.remove(&id);
+            self.volumes.barriers.remove(&id);
             self.floor_holds(volume);
         }
         self.touch_view();
@@ -117,34 +117,36 @@ impl ClusterState {
 
     /// The number of pending barriers whose id is at least `first`, and the id of the next barrier.
     pub(crate) fn barriers_from(&self, first: u64) -> (usize, u64) {
-        (self.barriers.range(first..).count(), self.next.barrier)
+        (self.volumes.barriers.range(first..).count(), self.next.barrier)
     }
 
     /// The PGs that have not passed it. `None` for one that is not known: it was passed, or another has taken its place.
     pub fn barrier_waits_for(&self, id: u64) -> Option<&[PgId]> {
-        self.barriers.get(&id).map(|barrier| &barrier.pgs[..])
+        self.volumes.barriers.get(&id).map(|barrier| &barrier.pgs[..])
     }
 
     /// All PGs refuse what lies below the floor: attachments that waited for it may start; layers that were given up are dropped, and a
     /// deleted volume is gone.
     fn floor_holds(&mut self, volume: VolumeId) {
-        self.lineages.remove(&volume);
+        self.volumes.lineages.remove(&volume);
         let may_be_repeated = self.has_complete_members(self.backing(volume).pool);
-        let backing = self.volumes.backing_mut(volume);
+        let backing = self.volumes.table.backing_mut(volume);
         backing.barrier = None;
         backing.settled = backing.floor.stack_revision;
         backing.cover_span();
         let (is_closed, retired) = (backing.floor.closed, std::mem::take(&mut backing.retiring));
         for layer in &retired {
-            self.layers.remove(layer);
-            self.census.layers.remove(backing.pool);
+            self.volumes.layers.remove(layer);
+            self.volumes.census.layers.remove(backing.pool);
         }
         if is_closed {
             self.remove_backing(volume);
             return;
         }
         let mut living = BTreeSet::new();
-        for attachment in self.volumes.get_mut(&volume).into_iter().flat_map(|record| record.attachments.values_mut()) {
+        for attachment in
+            self.volumes.table.get_mut(&volume).into_iter().flat_map(|record| record.attachments.values_mut())
+        {
             attachment.active = attachment.boot != BootId(0);
             living.insert(attachment.id);
         }
@@ -163,8 +165,8 @@ impl ClusterState {
     /// For people: what a pending barrier waits for.
     pub(in crate::state) fn waiting_for(&self, id: u64) -> String {
         const NAMED: usize = 3;
-        let pgs = self.barriers.get(&id).map_or(&[][..], |b| &b.pgs);
-        let name = |pg: &PgId| match self.pgs.get(pg).and_then(|p| p.value.primary) {
+        let pgs = self.volumes.barriers.get(&id).map_or(&[][..], |b| &b.pgs);
+        let name = |pg: &PgId| match self.placement.pgs().get(pg).and_then(|p| p.value.primary) {
             Some(primary) => format!("{pg} (primary {primary})"),
             None => format!("{pg} (no primary)"),
         };
@@ -173,6 +175,23 @@ impl ClusterState {
             names.push(format!("{} more", pgs.len() - NAMED));
         }
         names.join(", ")
+    }
+
+    /// For pools in which a copy that has missed barriers was declared current.
+    pub(in crate::state) fn repeat_barriers(&mut self, damaged: &BTreeSet<PoolId>) {
+        // An heir has missed barriers too: it would refuse the present stacks, and serve gateways that are fenced.
+        let volumes: Vec<VolumeId> =
+            self.backings().values().filter(|v| damaged.contains(&v.pool)).map(|v| v.id).collect();
+        for volume in volumes {
+            // The retired ids below must reach every PG.
+            self.backing_mut(volume).span = None;
+            self.raise_floor(volume, |_| {});
+        }
+        // And it would push layers that are gone to members that have retired them, which take nothing of them.
+        damaged.iter().for_each(|pool| self.retire_the_dead(*pool));
+        if self.rules().fences_deleted_volumes() {
+            damaged.iter().for_each(|pool| self.fence_the_deleted(*pool));
+        }
     }
 }
 

@@ -26,23 +26,23 @@ impl ClusterState {
 
     /// Describes the volumes of the barriers that a command has started, once it has made all its changes.
     pub(in crate::state) fn record_lineages(&mut self, first_barrier: u64) {
-        for (_, barrier) in self.barriers.range(first_barrier..) {
+        for (_, barrier) in self.volumes.barriers.range(first_barrier..) {
             match self.encode_lineage(barrier) {
-                Some(bytes) => self.lineages.insert(barrier.volume, bytes),
-                None => self.lineages.remove(&barrier.volume),
+                Some(bytes) => self.volumes.lineages.insert(barrier.volume, bytes),
+                None => self.volumes.lineages.remove(&barrier.volume),
             };
         }
     }
 
     pub(in crate::state) fn with_lineage(&self, barrier: &Barrier) -> Barrier {
         let mut barrier = barrier.clone();
-        barrier.floor.lineage = self.lineages.get(&barrier.volume).map(|bytes| Lineage(bytes[..].into()));
+        barrier.floor.lineage = self.volumes.lineages.get(&barrier.volume).map(|bytes| Lineage(bytes[..].into()));
         barrier
     }
 
     fn encode_lineage(&self, barrier: &Barrier) -> Option<Vec<u8>> {
         // The stack of a deleted or migrated volume does not hold its data.
-        let volume = self.volumes.get(&barrier.volume)?;
+        let volume = self.volumes.table.get(&barrier.volume)?;
         let backing = self.backing_of(volume);
         if !self.rules().records_lineages() || backing.floor.closed || backing.stack_revision == StackRevision::FIRST {
             return None;
@@ -74,12 +74,12 @@ impl ClusterState {
         // Only a backup from before a move needs its snapshots, and those have the first stack revision.
         let moved = || volume.snapshots.values().filter(|snapshot| snapshot.revision == StackRevision::FIRST);
         let tail = backing.tail().filter(|_| self.base_below(backing, backing.top).is_some()).map(|(_, parent)| {
-            TailRecord { parent, size: self.jobs.of(volume.id()).map_or(volume.size, |job| job.total()) }
+            TailRecord { parent, size: self.volumes.jobs.of(volume.id()).map_or(volume.size, |job| job.total()) }
         });
         let stack = self.stack(backing.top);
         let depth = |layer: LayerId| stack.binary_search_by(|other| layer.cmp(other)).ok();
         let needed = self.layers_below(moved().map(|snapshot| snapshot.layer).chain(tail.and_then(|it| it.parent)));
-        let step = |layer: LayerId| self.layers[&layer].parent.map_or(0, |parent| layer.0 - parent.0);
+        let step = |layer: LayerId| self.volumes.layers[&layer].parent.map_or(0, |parent| layer.0 - parent.0);
         let branches: Vec<_> = needed.into_iter().filter(|it| depth(*it).is_none()).map(|it| (it, step(it))).collect();
         let snapshots = moved().filter_map(|snapshot| {
             let branch = || Some(stack.len() + branches.binary_search_by_key(&snapshot.layer, |(it, _)| *it).ok()?);

@@ -30,7 +30,7 @@ pub(in crate::state) struct ModeRecord {
 
 impl ClusterState {
     pub(in crate::state) fn mode_of(&self, volume: VolumeId) -> DiskMode {
-        self.volumes.get(&volume).and_then(|record| record.mode).map_or(DiskMode::Dependent, |record| record.mode)
+        self.volumes.table.get(&volume).and_then(|record| record.mode).map_or(DiskMode::Dependent, |record| record.mode)
     }
 
     /// Whether snapshot groups leave it out.
@@ -44,13 +44,13 @@ impl ClusterState {
 
     /// M2: the layer to which a non-persistent volume returns.
     pub fn mode_base(&self, volume: VolumeId) -> Option<LayerId> {
-        self.volumes.get(&volume)?.mode?.base
+        self.volumes.table.get(&volume)?.mode?.base
     }
 
     pub(in crate::state) fn volume_set_mode(&mut self, names: &[Name], mode: DiskMode) -> Outcome {
         let volumes = self.check_set_mode(names, mode)?;
         volumes.iter().for_each(|volume| self.set_mode(*volume, mode));
-        let infos = volumes.iter().map(|volume| self.volume_info(&self.volumes[volume]));
+        let infos = volumes.iter().map(|volume| self.volume_info(&self.volumes.table[volume]));
         Ok(ControlReply::Volumes(infos.collect()))
     }
 
@@ -102,7 +102,7 @@ impl ClusterState {
             return;
         }
         if mode == DiskMode::IndependentNonpersistent {
-            let base = self.was_ever_written(&self.volumes[&volume]).then(|| self.freeze_top(volume).0);
+            let base = self.was_ever_written(&self.volumes.table[&volume]).then(|| self.freeze_top(volume).0);
             self.volume_mut(volume).mode = Some(ModeRecord { mode, base });
             return;
         }
@@ -198,7 +198,7 @@ impl ClusterState {
     }
 
     pub(in crate::state) fn assert_modes(&self) {
-        for volume in self.volumes.values() {
+        for volume in self.volumes.table.values() {
             let Some(record) = volume.mode else { continue };
             let (id, name) = (volume.id(), &volume.name);
             let backing = self.backing_of(volume);
@@ -216,7 +216,7 @@ impl ClusterState {
                 "M2: the top of {name} stands on its base"
             );
             match record.base {
-                Some(base) => assert!(self.layers[&base].volume == id, "M2: the base of {name} is its own"),
+                Some(base) => assert!(self.volumes.layers[&base].volume == id, "M2: the base of {name} is its own"),
                 None => {
                     let is_bare = volume.snapshots.is_empty() && backing.clones.is_empty() && !self.has_job(id);
                     assert!(is_bare, "M2, M4: {name} stands on nothing, and so does nobody else");
@@ -225,7 +225,7 @@ impl ClusterState {
             let mut own = volume.own_attachments();
             assert!(own.next().is_none_or(|a| !a.shared) && own.next().is_none(), "M3: one has {name}");
             assert!(
-                !self.is_eager(id) && self.jobs.of(id).is_none_or(|job| job.kind != JobKind::Zero),
+                !self.is_eager(id) && self.volumes.jobs.of(id).is_none_or(|job| job.kind != JobKind::Zero),
                 "M4: nobody writes zeroes to {name}"
             );
         }

@@ -111,10 +111,11 @@ impl ClusterState {
             let backing = self.backing_mut(id);
             backing.span = backing.span.map(|span| Span { reach: WHOLE_POOL, ..span });
             let pgs = self.pgs_of_volume(self.backing(id));
-            if let Some(barrier) = self.backing(id).barrier.and_then(|barrier| self.barriers.get_mut(&barrier)) {
+            if let Some(barrier) = self.backing(id).barrier.and_then(|barrier| self.volumes.barriers.get_mut(&barrier))
+            {
                 barrier.pgs.clone_from(&pgs);
             }
-            for merge in self.merges.pending.values_mut().filter(|merge| merge.volume == id) {
+            for merge in self.volumes.merges.pending.values_mut().filter(|merge| merge.volume == id) {
                 merge.pgs.clone_from(&pgs);
             }
         }
@@ -127,10 +128,11 @@ impl ClusterState {
             return;
         }
         let pool = self.backing(volume).pool;
-        let window: Vec<_> = self.layers.range(LayerId(self.scanned_layer + 1)..).take(LAYERS_PER_SCAN).collect();
+        let window: Vec<_> =
+            self.volumes.layers.range(LayerId(self.volumes.scanned_layer + 1)..).take(LAYERS_PER_SCAN).collect();
         let last = window.get(LAYERS_PER_SCAN - 1).map(|(id, _)| id.0);
         let layers = window.iter().map(|(id, layer)| (id.0, self.backing(layer.volume).pool == pool));
-        let (mut first, mut foreign) = (self.scanned_layer + 1, 0);
+        let (mut first, mut foreign) = (self.volumes.scanned_layer + 1, 0);
         for (id, ends_gap) in layers.chain([(last.map_or(self.next.layer, |last| last + 1), true)]) {
             if !ends_gap {
                 foreign += 1;
@@ -142,7 +144,7 @@ impl ClusterState {
             }
             (first, foreign) = (id + 1, 0);
         }
-        self.scanned_layer = last.unwrap_or(0);
+        self.volumes.scanned_layer = last.unwrap_or(0);
     }
 
     pub(in crate::state) fn assert_span(&self, backing: &Backing, Description { name, size, .. }: &Description) {

@@ -39,22 +39,23 @@ impl ClusterState {
 
     pub(in crate::state) fn set_qos(&mut self, volume: VolumeId, qos: &Qos) {
         let (before, Qos { limits, share }) = (self.qos_of(volume), *qos);
-        self.volumes.description_mut(volume).qos = (!is_default(qos)).then(|| Box::new(CompactQos { limits, share }));
+        self.volumes.table.description_mut(volume).qos =
+            (!is_default(qos)).then(|| Box::new(CompactQos { limits, share }));
         self.announce_qos(volume, &before);
     }
 
     /// Tells gateways and OSDs of the difference to the QoS that they know for this backing.
     pub(in crate::state) fn announce_qos(&mut self, volume: VolumeId, before: &Qos) {
         let Qos { limits, share } = self.qos_of(volume);
-        if limits != before.limits && self.census.attached.contains(&volume) {
+        if limits != before.limits && self.volumes.census.attached.contains(&volume) {
             self.touch_terms();
         }
         if share != before.share {
             match is_default(&share) {
-                true => self.census.with_share.remove(&volume),
-                false => self.census.with_share.insert(volume),
+                true => self.volumes.census.with_share.remove(&volume),
+                false => self.volumes.census.with_share.insert(volume),
             };
-            self.terms.shares_modified = self.touch_view();
+            self.volumes.terms.shares_modified = self.touch_view();
         }
     }
 
@@ -75,7 +76,7 @@ impl ClusterState {
         found.ok_or_else(|| not_found("attachment", format!("{id} of {name}")))?;
         let volume = volume.id();
         // Initiators that are logged in would go on. Gateways refuse new ones by themselves.
-        let target = format!("{TARGETS}{}", target_name(self.cluster, self.volumes[&volume].stable_id));
+        let target = format!("{TARGETS}{}", target_name(self.cluster, self.volumes.table[&volume].stable_id));
         if policy.is_exclusive() && name.snapshot.is_none() && self.record(&target).is_some() {
             return Err(wrong_state(format!(
                 "volume {name} is an iSCSI target or an NVMe subsystem, and access lists apply only to NBD; use \
@@ -111,7 +112,7 @@ impl ClusterState {
         attachment: AttachmentId,
         asked: &ExportPolicy,
     ) -> Result<(), ControlError> {
-        let mut policy = self.volumes[&volume].attachments[&attachment].policy();
+        let mut policy = self.volumes.table[&volume].attachments[&attachment].policy();
         if policy.admits_local() {
             let is_new = |user: &u32| !policy.admits_user(*user, |user| user == 0);
             let new: Vec<_> = local_users(asked).into_iter().filter(is_new).map(Principal::Local).collect();
@@ -151,13 +152,13 @@ impl ClusterState {
 
     /// Y2: another gateway or another guest has it now, and the gateway may have to offer it by itself.
     pub(super) fn policy_moved(&mut self, volume: VolumeId, attachment: AttachmentId) {
-        if self.volumes[&volume].attachments[&attachment].policy.is_some() {
+        if self.volumes.table[&volume].attachments[&attachment].policy.is_some() {
             self.touch_terms();
         }
     }
 
     pub(super) fn touch_terms(&mut self) {
-        self.terms.terms_modified = self.touch_view();
+        self.volumes.terms.terms_modified = self.touch_view();
     }
 
     pub(super) fn terms_of(&self, volume: &Volume, attachment: &AttachmentRecord) -> Box<Terms> {
@@ -177,12 +178,13 @@ impl ClusterState {
     }
 
     pub(in crate::state) fn terms_revision(&self) -> Revision {
-        self.terms.terms_modified
+        self.volumes.terms.terms_modified
     }
 
     pub(in crate::state) fn shares_since(&self, revision: Revision) -> Option<Shares> {
         let entry = |volume: &VolumeId| (*volume, (self.backing(*volume).pool, self.qos_of(*volume).share));
-        (self.terms.shares_modified > revision).then(|| self.census.with_share.iter().map(entry).collect())
+        (self.volumes.terms.shares_modified > revision)
+            .then(|| self.volumes.census.with_share.iter().map(entry).collect())
     }
 }
 

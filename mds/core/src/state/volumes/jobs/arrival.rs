@@ -128,7 +128,7 @@ impl ClusterState {
 
     /// The layers that go along. Those that only clones read stay with the source.
     pub(super) fn moving_layers(&self, source: VolumeId) -> BTreeSet<LayerId> {
-        let (snapshots, backing) = (self.volumes[&source].snapshots.values(), self.backing(source));
+        let (snapshots, backing) = (self.volumes.table[&source].snapshots.values(), self.backing(source));
         let mut layers = self.layers_below(snapshots.map(|snapshot| snapshot.layer).chain([backing.top]));
         if let Some((tail, _)) = backing.tail().filter(|(tail, _)| layers.contains(tail)) {
             layers.extend(self.joined_chain(backing, tail));
@@ -162,7 +162,7 @@ impl ClusterState {
 
     /// The caller has checked everything.
     pub(super) fn begin_move(&mut self, source: VolumeId, to: Migration, rate: Option<u64>, encrypts: bool) -> JobId {
-        let (volume, first_top) = (&self.volumes[&source], self.backing(source).top);
+        let (volume, first_top) = (&self.volumes.table[&source], self.backing(source).top);
         let (name, size) = (volume.name.clone(), volume.size);
         if self.backing(source).tail().is_some() {
             // Q4
@@ -228,7 +228,8 @@ impl ClusterState {
         let Some(arrival) = self.backing(target).arrival.as_deref().filter(|it| it.stage == Stage::Fencing) else {
             return;
         };
-        let (source, job) = (&self.volumes[&arrival.source], self.jobs.of(target).expect("a target has a job"));
+        let (source, job) =
+            (&self.volumes.table[&arrival.source], self.volumes.jobs.of(target).expect("a target has a job"));
         let is_next = |layer: &LayerId| *layer != self.backing_of(source).top && !arrival.copies.contains_key(layer);
         let next = self.moving_layers(source.id()).into_iter().find(is_next);
         let wants_freeze = self.wants_freeze(source, arrival, job.filled());
@@ -246,7 +247,7 @@ impl ClusterState {
             }
             None => {
                 self.arrival_mut(target).stage = Stage::Ready;
-                self.jobs.leave_nothing_to_do(target);
+                self.volumes.jobs.leave_nothing_to_do(target);
             }
         }
     }
@@ -275,9 +276,9 @@ impl ClusterState {
     /// Starts the job over, and returns what it has written so far. Its range never shrinks, because a layer's zeroes
     /// beyond the volume's end hide data that was copied for a larger snapshot.
     fn restart_copy(&mut self, target: VolumeId, volume: VolumeId) -> u64 {
-        let volume = &self.volumes[&volume];
+        let volume = &self.volumes.table[&volume];
         let largest = volume.snapshots.values().map(|snapshot| snapshot.size).fold(volume.size, u64::max);
-        self.jobs.start_over(target, whole_blocks(largest))
+        self.volumes.jobs.start_over(target, whole_blocks(largest))
     }
 
     /// Follows a change of the layers of a source or a target.
@@ -362,7 +363,7 @@ impl ClusterState {
         }
         let mut depths: BTreeMap<LayerId, usize> = BTreeMap::new();
         for layer in self.layers_in_use(backing.id) {
-            depths.insert(layer, self.layers[&layer].parent.map_or(0, |parent| depths[&parent]) + 1);
+            depths.insert(layer, self.volumes.layers[&layer].parent.map_or(0, |parent| depths[&parent]) + 1);
         }
         let is_too_deep = depths.values().any(|depth| depth + NEW_LAYERS > STACK_LAYERS_MAX);
         is_too_deep.then(|| "some of its snapshots to be deleted and merged".to_owned())
@@ -403,7 +404,7 @@ impl ClusterState {
         let used_before = self.layers_in_use(target);
         let copies = std::mem::take(&mut self.arrival_mut(target).copies);
         self.enter_backing(departure, target, |snapshot| copies[&snapshot.layer]);
-        let parent = self.layers[&origin.layer].parent.map(|parent| copies[&parent]);
+        let parent = self.volumes.layers[&origin.layer].parent.map(|parent| copies[&parent]);
         let layer = self.add_layer(target, None);
         self.put_top(target, Some(layer));
         self.arrival_mut(target).stage = Stage::Tail { layer, parent };
@@ -440,7 +441,7 @@ impl ClusterState {
     ) -> impl Iterator<Item = LayerId> + use<'_> {
         let tail = backing.tail();
         std::iter::successors(Some(top), move |layer| {
-            self.layers[layer].parent.or(tail.filter(|(tail, _)| tail == layer).and_then(|(_, parent)| parent))
+            self.volumes.layers[layer].parent.or(tail.filter(|(tail, _)| tail == layer).and_then(|(_, parent)| parent))
         })
     }
 
@@ -452,7 +453,7 @@ impl ClusterState {
     /// Q3. The caller gives the volume a new stack revision. A restore may have found another parent on the disks.
     pub(super) fn join_tail(&mut self, volume: VolumeId) {
         if let Some((tail, parent)) = self.backing(volume).tail()
-            && let Some(record) = self.layers.get_mut(&tail)
+            && let Some(record) = self.volumes.layers.get_mut(&tail)
         {
             record.parent = record.parent.or(parent);
         }
@@ -493,7 +494,7 @@ impl ClusterState {
     /// Q3: once its tail is dropped, a backing that is only kept for its clones no longer reads the source of its move.
     pub(in crate::state) fn release_unread_source(&mut self, volume: VolumeId) {
         let backing = self.backing(volume);
-        let has_lost_tail = backing.tail().is_some_and(|(tail, _)| !self.layers.contains_key(&tail));
+        let has_lost_tail = backing.tail().is_some_and(|(tail, _)| !self.volumes.layers.contains_key(&tail));
         if self.rules().releases_unread_sources() && !backing.has_volume() && has_lost_tail {
             self.release_origin(volume);
         }
@@ -513,7 +514,7 @@ impl ClusterState {
     }
 
     pub(in crate::state) fn assert_arrivals(&self) {
-        for (backing, Description { name, .. }, _) in self.volumes.iter() {
+        for (backing, Description { name, .. }, _) in self.volumes.table.iter() {
             let id = backing.id;
             let is_named = |target| self.arrival(target).source == id;
             assert!(backing.moves_to.is_none_or(is_named), "the target of {name} names it");

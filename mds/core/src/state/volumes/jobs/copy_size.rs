@@ -75,7 +75,7 @@ impl ClusterState {
 
     /// The jobs that copy data and are not paused, oldest first.
     pub(crate) fn running_copies(&self, blocks: &Blocks) -> BTreeMap<JobId, CopySize> {
-        let copies = self.jobs.all().filter(|job| job.kind.flattens() && !job.is_paused());
+        let copies = self.volumes.jobs.all().filter(|job| job.kind.flattens() && !job.is_paused());
         copies.filter_map(|job| Some((job.id, self.size_of_job(job, blocks)?))).collect()
     }
 
@@ -141,7 +141,7 @@ impl ClusterState {
     fn size_of_layer(&self, backing: &Backing, layer: LayerId, blocks: &Blocks) -> u64 {
         let (backing, layer) = self.source_of(backing, layer);
         let own = self.stored([layer], blocks);
-        let is_lowest = self.layers.get(&layer).is_some_and(|record| record.parent.is_none());
+        let is_lowest = self.volumes.layers.get(&layer).is_some_and(|record| record.parent.is_none());
         match self.base_of(backing).filter(|_| is_lowest && backing.tail().is_none()) {
             Some(origin) => own
                 .saturating_add(self.inherited(backing, blocks))
@@ -157,7 +157,7 @@ impl ClusterState {
 
     fn stored(&self, layers: impl IntoIterator<Item = LayerId>, blocks: &Blocks) -> u64 {
         let of = |layer| {
-            let pool = self.backing(self.layers.get(&layer)?.volume).pool;
+            let pool = self.backing(self.volumes.layers.get(&layer)?.volume).pool;
             Some(self.usable_bytes(pool, bytes(*blocks.get(&layer)?)))
         };
         layers.into_iter().filter_map(of).fold(0, u64::saturating_add)
@@ -167,7 +167,11 @@ impl ClusterState {
     /// unknown for an OSD that is up, or for all.
     pub(crate) fn room_of_pool(&self, pool: PoolId, room: impl Fn(OsdId) -> Option<u64>) -> Option<u64> {
         let mut pgs: BTreeMap<OsdId, u128> = BTreeMap::new();
-        self.pgs.of_pool(pool).flat_map(|config| &config.members).for_each(|osd| *pgs.entry(*osd).or_default() += 1);
+        self.placement
+            .pgs()
+            .of_pool(pool)
+            .flat_map(|config| &config.members)
+            .for_each(|osd| *pgs.entry(*osd).or_default() += 1);
         let shards = u128::from(self.pg_count(pool)) * self.in_sync_min(pool) as u128;
         let known = pgs.into_iter().filter(|(osd, _)| self.is_up(*osd) || room(*osd).is_some());
         // `None` sorts first.
@@ -178,7 +182,7 @@ impl ClusterState {
     /// The pool's name, and what an operator can do about a job that has no room there.
     pub(crate) fn room_advice(&self, pool: PoolId, job: Option<JobId>) -> (&Name, String) {
         let ways = "delete volumes, empty the bin (`ashlar bin purge --all`)";
-        let advice = match job.and_then(|job| self.jobs.get(job)) {
+        let advice = match job.and_then(|job| self.volumes.jobs.get(job)) {
             Some(job) => format!("{ways}, add OSDs, or {}", self.way_out(job.id, self.backing(job.volume))),
             None => format!("{ways}, or add OSDs"),
         };

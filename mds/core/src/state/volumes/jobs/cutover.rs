@@ -33,7 +33,7 @@ pub(in crate::state) struct Successor {
 impl ClusterState {
     /// Takes the volume off its backing, which the caller then vacates.
     pub(in crate::state) fn leave_backing(&mut self, former: VolumeId) -> Departure {
-        let (volume, backing) = (&self.volumes[&former], self.backing(former));
+        let (volume, backing) = (&self.volumes.table[&former], self.backing(former));
         let cloned = volume.snapshots.values().filter(|snapshot| backing.clones.contains_key(&snapshot.layer));
         let departure = Departure {
             volume: volume.stable_id,
@@ -45,8 +45,8 @@ impl ClusterState {
             generations: backing.floor.generations.clone(),
             cloned: cloned.map(|snapshot| (snapshot.layer, snapshot.id)).collect(),
         };
-        self.census.remove_volume(volume);
-        self.volumes.leave(departure.volume);
+        self.volumes.census.remove_volume(volume);
+        self.volumes.table.leave(departure.volume);
         departure
     }
 
@@ -57,12 +57,12 @@ impl ClusterState {
         id: VolumeId,
         layer_of: impl Fn(&SnapshotRecord) -> LayerId,
     ) {
-        let volume = self.volumes.enter(departure.volume, id);
+        let volume = self.volumes.table.enter(departure.volume, id);
         volume.mode = None;
         for snapshot in volume.snapshots.values_mut() {
             (snapshot.layer, snapshot.revision) = (layer_of(snapshot), StackRevision::FIRST);
         }
-        self.census.add_volume(volume);
+        self.volumes.census.add_volume(volume);
         self.set_wipe_freed(id, self.wipes_freed(departure.former));
         self.move_group_members(departure.former, id);
     }
@@ -119,6 +119,7 @@ impl ClusterState {
         let Successor { volume, snapshots } = self.backing(origin.base.volume).successor.as_deref()?;
         let parent = self
             .volumes
+            .table
             .get(volume)
             .filter(|it| it.id() != clone && self.is_listed(it) && !self.backing_of(it).floor.closed)?;
         let snapshot = parent.snapshots.values().find(|it| snapshots.get(&origin.base.layer) == Some(&it.id));

@@ -174,7 +174,7 @@ impl ClusterState {
 
     fn is_flattened(&self, volume: VolumeId) -> bool {
         let is_done = |job: &JobRecord| job.kind.flattens() && job.ending == Some(End::Done);
-        self.jobs.of(volume).is_some_and(is_done)
+        self.volumes.jobs.of(volume).is_some_and(is_done)
     }
 
     pub(in crate::state) fn is_eager(&self, volume: VolumeId) -> bool {
@@ -183,23 +183,23 @@ impl ClusterState {
 
     /// Z3
     pub(in crate::state) fn is_being_filled(&self, volume: VolumeId, layer: LayerId) -> bool {
-        let is_flattening = self.jobs.of(volume).is_some_and(|job| job.kind.flattens());
-        is_flattening && self.layers[&layer].parent.is_none() && self.backing(volume).arrival.is_none()
+        let is_flattening = self.volumes.jobs.of(volume).is_some_and(|job| job.kind.flattens());
+        is_flattening && self.volumes.layers[&layer].parent.is_none() && self.backing(volume).arrival.is_none()
     }
 
     /// The job that copies a volume's snapshots before its cutover.
     pub(in crate::state) fn copy_job_of(&self, source: VolumeId) -> Option<&JobRecord> {
-        self.jobs.of(self.target_of(source)?)
+        self.volumes.jobs.of(self.target_of(source)?)
     }
 
     /// A volume that is moving may be zeroed too; the move counts then.
     pub(super) fn job_of(&self, volume: VolumeId) -> Option<&JobRecord> {
-        self.copy_job_of(volume).or_else(|| self.jobs.of(volume))
+        self.copy_job_of(volume).or_else(|| self.volumes.jobs.of(volume))
     }
 
     /// The attachment of the volume's worker, if it has one of its own.
     pub(in crate::state) fn worker_attachment(&self, volume: VolumeId) -> Option<AttachmentId> {
-        let job = self.jobs.of(volume).filter(|job| !job.is_shrink())?;
+        let job = self.volumes.jobs.of(volume).filter(|job| !job.is_shrink())?;
         Some(job.worker.as_ref()?.attachment)
     }
 
@@ -232,7 +232,7 @@ impl ClusterState {
     }
 
     pub(in crate::state) fn check_room_for_jobs(&self) -> Result<(), ControlError> {
-        match self.jobs.all().count() >= JOBS_MAX {
+        match self.volumes.jobs.all().count() >= JOBS_MAX {
             true => Err(unavailable(format!("the cluster has reached the limit of {JOBS_MAX} jobs"))),
             false => Ok(()),
         }
@@ -247,7 +247,7 @@ impl ClusterState {
         total: u64,
         rate: Option<u64>,
     ) -> JobId {
-        let id = self.jobs.next_id();
+        let id = self.volumes.jobs.next_id();
         let job = JobRecord {
             id,
             kind,
@@ -262,7 +262,7 @@ impl ClusterState {
             worker: None,
             ending: None,
         };
-        self.jobs.all.insert(volume, job);
+        self.volumes.jobs.all.insert(volume, job);
         id
     }
 
@@ -278,14 +278,14 @@ impl ClusterState {
             )));
         }
         self.admit(volume, Operation::MakeEager)?;
-        if self.jobs.of(volume.id()).is_some() { Ok(()) } else { self.check_room_for_jobs() }
+        if self.volumes.jobs.of(volume.id()).is_some() { Ok(()) } else { self.check_room_for_jobs() }
     }
 
     /// The caller has checked it, and reserves its space.
     pub(in crate::state) fn set_eager(&mut self, volume: VolumeId, is_eager: bool) {
         let was_eager = std::mem::replace(&mut self.backing_mut(volume).is_eager, is_eager);
         if !is_eager {
-            if was_eager && self.jobs.of(volume).is_some_and(|job| job.kind == JobKind::Zero) {
+            if was_eager && self.volumes.jobs.of(volume).is_some_and(|job| job.kind == JobKind::Zero) {
                 self.drop_job(volume);
             }
         } else if !was_eager {
@@ -299,9 +299,9 @@ impl ClusterState {
         if !self.is_eager(volume) || self.backing(volume).origin.is_some() {
             return;
         }
-        let total = whole_blocks(self.volumes[&volume].size);
+        let total = whole_blocks(self.volumes.table[&volume].size);
         let position = (position - position % u64::from(BLOCK_BYTES)).min(total);
-        match self.jobs.of_mut(volume) {
+        match self.volumes.jobs.of_mut(volume) {
             // Its worker knows the old size; another one goes on.
             Some(job) => {
                 (job.position, job.total, job.ending) = (job.position.min(position), total, None);
@@ -318,7 +318,7 @@ impl ClusterState {
 
     pub(in crate::state) fn job_set(&mut self, job: JobId, rate: Option<u64>, paused: bool) -> Outcome {
         check_rate(rate)?;
-        let record = self.jobs.get_mut(job).ok_or_else(|| not_found("job", job))?;
+        let record = self.volumes.jobs.get_mut(job).ok_or_else(|| not_found("job", job))?;
         if record.is_shrink() {
             return Err(invalid(format!("{job} shrinks a volume: it can be cancelled, but not paused or throttled")));
         }
@@ -331,14 +331,14 @@ impl ClusterState {
     }
 
     pub(in crate::state) fn job_cancel(&mut self, job: JobId) -> Outcome {
-        let record = self.jobs.get(job).ok_or_else(|| not_found("job", job))?;
+        let record = self.volumes.jobs.get(job).ok_or_else(|| not_found("job", job))?;
         if record.ending == Some(End::Done) {
             return Err(wrong_state(format!("{job} is already done and is finishing")));
         }
         let (kind, volume, is_shrink) = (record.kind, record.volume, record.is_shrink());
         if is_shrink {
             // Its gateway hears of it with the next that it says, and serves the volume as it was.
-            self.jobs.all.remove(&volume);
+            self.volumes.jobs.all.remove(&volume);
             return self.done();
         }
         let backing = self.backing(volume);
@@ -389,13 +389,13 @@ impl ClusterState {
 
     /// What is left to do is not needed any more.
     pub(super) fn skip_rest_of_job(&mut self, volume: VolumeId) {
-        if let Some(job) = self.jobs.of(volume).filter(|job| job.ending.is_none()) {
+        if let Some(job) = self.volumes.jobs.of(volume).filter(|job| job.ending.is_none()) {
             self.end_job(job.id, End::Done);
         }
     }
 
     fn end_job(&mut self, job: JobId, how: End) {
-        let record = self.jobs.get_mut(job).expect("the caller looked it up");
+        let record = self.volumes.jobs.get_mut(job).expect("the caller looked it up");
         record.ending = Some(how);
         let volume = record.volume;
         if self.is_flattened(volume) {
@@ -412,7 +412,7 @@ impl ClusterState {
 
     /// Continues the volume's job after its barrier has passed.
     pub(in crate::state) fn continue_job(&mut self, volume: VolumeId) {
-        let Some(job) = self.jobs.of_mut(volume) else { return };
+        let Some(job) = self.volumes.jobs.of_mut(volume) else { return };
         if let Some(worker) = &mut job.worker {
             worker.active = true;
         }
@@ -424,7 +424,7 @@ impl ClusterState {
 
     fn finish_job(&mut self, volume: VolumeId) {
         let is_flattened = self.is_flattened(volume);
-        self.jobs.all.remove(&volume);
+        self.volumes.jobs.all.remove(&volume);
         if is_flattened {
             self.wipe_plain_ancestors(volume);
             self.release_origin(volume);
@@ -443,16 +443,16 @@ impl ClusterState {
     /// The volume is being deleted, has left this backing, or needs no job any more.
     pub(in crate::state) fn drop_job(&mut self, volume: VolumeId) {
         self.end_worker(volume);
-        self.jobs.all.remove(&volume);
+        self.volumes.jobs.all.remove(&volume);
     }
 
     pub(in crate::state) fn assert_jobs(&self) {
         let mut ids = BTreeSet::new();
-        for (id, job) in &self.jobs.all {
+        for (id, job) in &self.volumes.jobs.all {
             let backing = self.backings().get(id).expect("Z1: the volume of a job exists");
             assert!(*id == job.volume, "a job is filed where it belongs");
             let id = job.id;
-            assert!(ids.insert(id) && id.0 < self.jobs.next, "{id} was given out once");
+            assert!(ids.insert(id) && id.0 < self.volumes.jobs.next, "{id} was given out once");
             let is_target = backing.replaces().is_some();
             assert!(
                 !backing.floor.closed && backing.has_volume() != is_target,
@@ -472,7 +472,7 @@ impl ClusterState {
                     self.is_eager(backing.id) || job.ending == Some(End::GivenUp),
                     "zeroes are written to eager volumes"
                 ),
-                JobKind::Shrink(shrink) => self.assert_shrink(&self.volumes[&backing.id], shrink),
+                JobKind::Shrink(shrink) => self.assert_shrink(&self.volumes.table[&backing.id], shrink),
             }
             if let Some(worker) = &job.worker {
                 assert!(worker.attachment.0 < self.next.attachment && worker.session.0 < self.next.session, "A1");

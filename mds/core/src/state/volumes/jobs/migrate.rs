@@ -59,7 +59,7 @@ impl ClusterState {
                 return self.job_reply(job);
             }
             self.begin_leaving(id);
-            self.volumes[&id].size
+            self.volumes.table[&id].size
         };
         let job = self.begin_job(JobKind::Migrate(migration), id, 0, whole_blocks(total), rate);
         self.job_reply(job)
@@ -122,7 +122,7 @@ impl ClusterState {
             let most = format!("it has {} ancestors, which is the maximum clone depth", clone::LEVELS_MAX);
             return Err(limit(format!("{refusal}: {most}; run `volume flatten {name}` first")));
         }
-        let arriving = self.jobs.all().filter(|job| job.goes_to(pool) && self.is_leaving(job.volume)).count();
+        let arriving = self.volumes.jobs.all().filter(|job| job.goes_to(pool) && self.is_leaving(job.volume)).count();
         self.check_room_for_volumes(pool, arriving + 1)?;
         self.check_promise(pool, volume.size)?;
         if self.provision_of(volume.id()) == Provision::Thin && provision.is_some_and(|to| to != Provision::Thin) {
@@ -153,7 +153,7 @@ impl ClusterState {
 
     fn leaves_by(&self, volume: VolumeId) -> Option<Migration> {
         let target = self.ready_target_of(volume);
-        let migration = self.jobs.of(target.unwrap_or(volume))?.migration()?;
+        let migration = self.volumes.jobs.of(target.unwrap_or(volume))?.migration()?;
         (target.is_some() || migration.pool != self.backing(volume).pool).then_some(migration)
     }
 
@@ -162,7 +162,8 @@ impl ClusterState {
         let Some(Migration { pool, provision }) = self.leaves_by(former) else { return };
         let target = self.ready_target_of(former);
         let id = target.unwrap_or(VolumeId(self.next.volume));
-        let origin = BaseLayer { volume: former, layer: self.backing(former).top, size: self.volumes[&former].size };
+        let origin =
+            BaseLayer { volume: former, layer: self.backing(former).top, size: self.volumes.table[&former].size };
         let departure = self.leave_backing(former);
         self.backing_mut(former).clones.entry(origin.layer).or_default().insert(id);
         if target.is_some() {
@@ -172,7 +173,7 @@ impl ClusterState {
             self.raise_floor(id, |_| {});
             self.revise_merges(id);
         } else {
-            self.jobs.hand_over(former, id, whole_blocks(origin.size));
+            self.volumes.jobs.hand_over(former, id, whole_blocks(origin.size));
             self.vacate(former, &departure.layers);
             let name = self.describe(self.backing(former)).name.clone();
             let added = self.add_backing(name, origin.size, pool, Some(origin));
@@ -204,12 +205,17 @@ impl ClusterState {
 
     /// The other backings under which OSDs may still have the volume's data, with their pools.
     pub(in crate::state) fn formers(&self, volume: VolumeId) -> impl Iterator<Item = (VolumeId, PoolId)> + '_ {
-        self.volumes.get(&volume).into_iter().flat_map(|volume| &volume.formers).map(|(former, pool)| (*former, *pool))
+        self.volumes
+            .table
+            .get(&volume)
+            .into_iter()
+            .flat_map(|volume| &volume.formers)
+            .map(|(former, pool)| (*former, *pool))
     }
 
     pub(in crate::state) fn assert_migrations(&self) {
-        for job in self.jobs.all().filter(|job| self.is_leaving(job.volume)) {
-            let volume = &self.volumes[&job.volume];
+        for job in self.volumes.jobs.all().filter(|job| self.is_leaving(job.volume)) {
+            let volume = &self.volumes.table[&job.volume];
             let name = &volume.name;
             let backing = self.backing_of(volume);
             assert!(backing.settled < backing.stack_revision, "T1: {name} leaves behind a barrier");
@@ -217,8 +223,8 @@ impl ClusterState {
             assert!(needs_no_copies || backing.moves_to.is_some(), "T1: all of {name} goes along");
             assert!(job.worker.is_none() && !self.is_in_bin(volume.id()), "T1: nobody works on {name} yet");
         }
-        for volume in self.volumes.values() {
-            let is_vacant = |former| self.volumes.get(former).is_none();
+        for volume in self.volumes.table.values() {
+            let is_vacant = |former| self.volumes.table.get(former).is_none();
             assert!(volume.formers.keys().all(is_vacant), "the former backings of {} have no volume", volume.name);
         }
     }

@@ -42,7 +42,7 @@ impl ClusterState {
 
     /// Only one who is under way.
     fn shrink_of(&self, volume: VolumeId) -> Option<(JobId, Shrink)> {
-        match self.jobs.of(volume) {
+        match self.volumes.jobs.of(volume) {
             Some(job) => match job.kind {
                 JobKind::Shrink(shrink) => Some((job.id, shrink)),
                 JobKind::Flatten | JobKind::Zero | JobKind::Migrate(_) => None,
@@ -55,16 +55,16 @@ impl ClusterState {
 
     /// All that are under way, by the session of the work.
     pub(crate) fn shrinks(&self) -> impl Iterator<Item = (JobId, SessionId)> + '_ {
-        let shrinks = self.jobs.all().filter_map(|job| self.shrink_of(job.volume));
+        let shrinks = self.volumes.jobs.all().filter_map(|job| self.shrink_of(job.volume));
         shrinks.map(|(job, shrink)| (job, shrink.session))
     }
 
     /// What this process of a gateway is to take: nobody else can.
     pub(crate) fn shrink_to_take(&self, gateway: &str, boot: BootId) -> Option<JobId> {
-        let all = self.jobs.all().filter_map(|job| Some((job.volume, self.shrink_of(job.volume)?)));
-        let mut free = all.filter(|(volume, _)| self.jobs.of(*volume).is_some_and(|job| job.worker.is_none()));
+        let all = self.volumes.jobs.all().filter_map(|job| Some((job.volume, self.shrink_of(job.volume)?)));
+        let mut free = all.filter(|(volume, _)| self.volumes.jobs.of(*volume).is_some_and(|job| job.worker.is_none()));
         let found = free.find(|(volume, (_, shrink))| {
-            let attachment = self.volumes[volume].attachments.get(&shrink.attachment);
+            let attachment = self.volumes.table[volume].attachments.get(&shrink.attachment);
             attachment.is_some_and(|a| a.gateway == gateway && !a.replaced.contains(&boot))
         });
         found.map(|(_, (job, _))| job)
@@ -72,9 +72,9 @@ impl ClusterState {
 
     /// The attachment and the session of the work, if this process may have it.
     pub(super) fn shrink_for(&self, job: JobId, gateway: &str, boot: BootId) -> Option<(AttachmentId, SessionId)> {
-        let volume = self.jobs.get(job)?.volume;
+        let volume = self.volumes.jobs.get(job)?.volume;
         let (_, shrink) = self.shrink_of(volume)?;
-        let attachment = self.volumes[&volume].attachments.get(&shrink.attachment)?;
+        let attachment = self.volumes.table[&volume].attachments.get(&shrink.attachment)?;
         let is_theirs = attachment.gateway == gateway && !attachment.replaced.contains(&boot);
         is_theirs.then_some((shrink.attachment, shrink.session))
     }
@@ -89,7 +89,7 @@ impl ClusterState {
         refusal: Option<String>,
     ) -> Outcome {
         let unknown = || not_found("worker", format!("{session} of {job}"));
-        let volume = self.jobs.get(job).ok_or_else(unknown)?.volume;
+        let volume = self.volumes.jobs.get(job).ok_or_else(unknown)?.volume;
         let found = self.shrink_of(volume).filter(|(id, shrink)| (*id, shrink.session) == (job, session));
         let (_, shrink) = found.ok_or_else(unknown)?;
         if let Some(why) = refusal {
@@ -97,14 +97,14 @@ impl ClusterState {
             self.fail_shrink(volume, why);
             return self.done();
         }
-        let worker = self.jobs.of(volume).and_then(|job| job.worker.as_ref()).ok_or_else(unknown)?;
-        let attachment = self.volumes[&volume].attachments.get(&shrink.attachment).ok_or_else(unknown)?;
+        let worker = self.volumes.jobs.of(volume).and_then(|job| job.worker.as_ref()).ok_or_else(unknown)?;
+        let attachment = self.volumes.table[&volume].attachments.get(&shrink.attachment).ok_or_else(unknown)?;
         // H2
         if !attachment.active || attachment.boot != worker.boot || attachment.session != disk {
             return Err(not_found("session", format!("{disk} of {job}")));
         }
         self.drop_job(volume);
-        let record = self.volumes.get_mut(&volume).expect("looked up above");
+        let record = self.volumes.table.get_mut(&volume).expect("looked up above");
         assert!(shrink.size < record.size, "H1: {volume} has had no other size");
         record.size = shrink.size;
         self.touch_owned(volume);
@@ -116,7 +116,7 @@ impl ClusterState {
     /// `why` is stored in the replicated state. Rewording a reason that this file builds would make replicas of
     /// different versions diverge.
     fn fail_shrink(&mut self, volume: VolumeId, why: String) {
-        let Some(job) = self.jobs.of_mut(volume) else { return };
+        let Some(job) = self.volumes.jobs.of_mut(volume) else { return };
         let JobKind::Shrink(shrink) = &mut job.kind else { return };
         shrink.failed = true;
         (job.worker, job.trouble) = (None, Some(why));
@@ -125,8 +125,8 @@ impl ClusterState {
     /// H3: attachments of the volume have ended.
     pub(in crate::state) fn end_shrink_with_attachments(&mut self, volume: VolumeId) {
         let Some((_, shrink)) = self.shrink_of(volume) else { return };
-        if !self.volumes[&volume].attachments.contains_key(&shrink.attachment) {
-            let name = &self.volumes[&volume].name;
+        if !self.volumes.table[&volume].attachments.contains_key(&shrink.attachment) {
+            let name = &self.volumes.table[&volume].name;
             self.fail_shrink(volume, format!("volume {name} keeps its size: it was taken from its gateway"));
         }
     }
@@ -134,18 +134,18 @@ impl ClusterState {
     /// H3: another process is to have the attachment.
     pub(in crate::state) fn end_shrink_with_process(&mut self, volume: VolumeId, attachment: AttachmentId) {
         let Some((_, shrink)) = self.shrink_of(volume) else { return };
-        let holder = self.volumes[&volume].attachments.get(&attachment).map(|attachment| attachment.boot);
-        let worker = self.jobs.of(volume).and_then(|job| job.worker.as_ref()).map(|worker| worker.boot);
+        let holder = self.volumes.table[&volume].attachments.get(&attachment).map(|attachment| attachment.boot);
+        let worker = self.volumes.jobs.of(volume).and_then(|job| job.worker.as_ref()).map(|worker| worker.boot);
         if shrink.attachment == attachment && worker.is_some() && worker == holder {
             let why = "its gateway ended, or it was taken over";
-            self.fail_shrink(volume, format!("volume {} keeps its size: {why}", self.volumes[&volume].name));
+            self.fail_shrink(volume, format!("volume {} keeps its size: {why}", self.volumes.table[&volume].name));
         }
     }
 
     /// H3: another gateway is to have the volume. What nobody has begun it can do as well.
     pub(in crate::state) fn end_shrink_at_gateway(&mut self, volume: VolumeId) {
-        if self.shrink_of(volume).is_some() && self.jobs.of(volume).is_some_and(|job| job.worker.is_some()) {
-            let name = &self.volumes[&volume].name;
+        if self.shrink_of(volume).is_some() && self.volumes.jobs.of(volume).is_some_and(|job| job.worker.is_some()) {
+            let name = &self.volumes.table[&volume].name;
             self.fail_shrink(volume, format!("volume {name} keeps its size: another gateway took it over"));
         }
     }

@@ -33,7 +33,7 @@ impl ClusterState {
         let base = BaseLayer { volume: stand_in, layer: self.backing(stand_in).top, size };
         self.backing_mut(stand_in).clones.insert(base.layer, [id].into());
         self.keep_for_clones(stand_in);
-        self.sources.insert(stand_in, source);
+        self.volumes.sources.insert(stand_in, source);
 
         self.add_volume(name, size, pool, Some(base));
         self.volume_mut(id).properties.sector_size = sector_size;
@@ -51,7 +51,7 @@ impl ClusterState {
         check_source(&source)?;
         let volume = self.open_volume(name)?;
         let Some(((stand_in, known), job)) =
-            self.external_source(self.backing_of(volume)).zip(self.jobs.of(volume.id()))
+            self.external_source(self.backing_of(volume)).zip(self.volumes.jobs.of(volume.id()))
         else {
             return Err(wrong_state(format!("volume {name} exists already, and is not being imported")));
         };
@@ -67,25 +67,26 @@ impl ClusterState {
             )));
         }
         let job = job.id;
-        self.sources.insert(stand_in, source);
+        self.volumes.sources.insert(stand_in, source);
         self.job_reply(job)
     }
 
     /// The source that new grants of the volume read, with its stand-in.
     pub(super) fn external_source(&self, backing: &Backing) -> Option<(VolumeId, &Source)> {
         let stand_in = self.base_of(backing)?.volume;
-        Some((stand_in, self.sources.get(&stand_in)?))
+        Some((stand_in, self.volumes.sources.get(&stand_in)?))
     }
 
     /// Also while the job is ending: deleting the volume then would drop the job, and leave its clones on the source.
     pub(in crate::state) fn stands_on_source(&self, backing: &Backing) -> bool {
-        backing.origin.is_some_and(|origin| self.sources.contains_key(&origin.volume))
+        backing.origin.is_some_and(|origin| self.volumes.sources.contains_key(&origin.volume))
     }
 
     pub(in crate::state) fn source_list(&self) -> Outcome {
-        let importing = self.sources.keys().flat_map(|id| self.backing(*id).clones.values().flatten());
-        let list = importing.filter_map(|id| self.volumes.get(id)).filter_map(|volume| {
-            let ((_, source), job) = (self.external_source(self.backing_of(volume))?, self.jobs.of(volume.id())?);
+        let importing = self.volumes.sources.keys().flat_map(|id| self.backing(*id).clones.values().flatten());
+        let list = importing.filter_map(|id| self.volumes.table.get(id)).filter_map(|volume| {
+            let ((_, source), job) =
+                (self.external_source(self.backing_of(volume))?, self.volumes.jobs.of(volume.id())?);
             Some(Importing {
                 volume: volume.stable_id,
                 name: volume.name.clone(),
@@ -99,10 +100,10 @@ impl ClusterState {
     }
 
     pub(in crate::state) fn assert_sources(&self) {
-        for stand_in in self.sources.keys().map(|id| self.backing(*id)) {
+        for stand_in in self.volumes.sources.keys().map(|id| self.backing(*id)) {
             assert!(!stand_in.has_volume() && stand_in.clone_count() <= 1, "W1: a stand-in has one clone");
             for clone in stand_in.clones.values().flatten().map(|id| self.backing(*id)) {
-                let is_copied = clone.floor.closed || self.jobs.of(clone.id).is_some();
+                let is_copied = clone.floor.closed || self.volumes.jobs.of(clone.id).is_some();
                 assert!(is_copied, "W1: the source of {} is being copied", clone.id);
                 assert!(clone.clones.is_empty(), "W1: {} has no clones", clone.id);
             }

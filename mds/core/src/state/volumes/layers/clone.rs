@@ -40,13 +40,13 @@ impl ClusterState {
         let made: Vec<VolumeId> =
             names.into_iter().map(|name| self.add_volume(name, base.size, pool, Some(base))).collect();
         self.backing_mut(base.volume).clones.entry(base.layer).or_default().extend(&made);
-        let sector_size = self.volumes[&base.volume].properties.sector_size;
+        let sector_size = self.volumes.table[&base.volume].properties.sector_size;
         made.iter().for_each(|clone| self.volume_mut(*clone).properties.sector_size = sector_size);
         made.iter().for_each(|clone| self.inherit_wipe_freed(*clone, base.volume));
         if self.is_encrypted(base.volume) || self.pool_encrypts(pool) {
             made.iter().for_each(|clone| self.give_key(*clone));
         }
-        let infos: Vec<VolumeInfo> = made.iter().map(|id| self.volume_info(&self.volumes[id])).collect();
+        let infos: Vec<VolumeInfo> = made.iter().map(|id| self.volume_info(&self.volumes.table[id])).collect();
         Ok(ControlReply::Volumes(infos))
     }
 
@@ -118,7 +118,7 @@ impl ClusterState {
         let unknown = || not_found("frozen layer with clones", format!("{layer} of {volume}"));
         let backing = self.backings().get(&volume).ok_or_else(unknown)?;
         let clone = backing.clones.get(&layer).and_then(BTreeSet::first).ok_or_else(unknown)?;
-        if let Some(source) = self.sources.get(&volume) {
+        if let Some(source) = self.volumes.sources.get(&volume) {
             return Ok(ControlReply::Source(Box::new(source.clone())));
         }
         let origin = self.backings().get(clone).and_then(|clone| clone.origin).expect("O1: a clone names its origin");

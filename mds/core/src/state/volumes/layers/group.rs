@@ -34,16 +34,16 @@ impl ClusterState {
         let (volumes, left_out) = self.check_group(&name, &volumes)?;
         let members =
             volumes.into_iter().map(|volume| (volume, self.take_snapshot(volume, name.clone(), taken_at))).collect();
-        self.groups.by_name.insert(name.clone(), GroupRecord { members, taken_at });
-        self.groups.cutting.insert(name.clone());
-        let info = self.group_info(&name, &self.groups.by_name[&name]);
+        self.volumes.groups.by_name.insert(name.clone(), GroupRecord { members, taken_at });
+        self.volumes.groups.cutting.insert(name.clone());
+        let info = self.group_info(&name, &self.volumes.groups.by_name[&name]);
         Ok(ControlReply::SnapshotGroup(SnapshotGroupInfo { left_out, ..info }))
     }
 
     /// The volumes of which snapshots are taken, and those that are independent disks.
     fn check_group(&self, name: &Name, volumes: &[Name]) -> Result<(BTreeSet<VolumeId>, Vec<Name>), ControlError> {
         // A group that has only members in the default bin gives up its name. They keep their snapshots.
-        if self.group_volumes(name).any(|volume| !self.volumes[&volume].is_expendable()) {
+        if self.group_volumes(name).any(|volume| !self.volumes.table[&volume].is_expendable()) {
             return Err(exists("snapshot group", name));
         }
         if volumes.is_empty() || volumes.len() > VOLUMES_PER_GROUP_MAX {
@@ -74,17 +74,17 @@ impl ClusterState {
     }
 
     pub(in crate::state) fn snapshot_group_show(&self, name: &Name) -> Outcome {
-        let group = self.groups.by_name.get(name).ok_or_else(|| not_found("snapshot group", name))?;
+        let group = self.volumes.groups.by_name.get(name).ok_or_else(|| not_found("snapshot group", name))?;
         Ok(ControlReply::SnapshotGroup(self.group_info(name, group)))
     }
 
     pub(in crate::state) fn snapshot_group_list(&self) -> Outcome {
-        let groups = self.groups.by_name.iter().map(|(name, group)| self.group_info(name, group));
+        let groups = self.volumes.groups.by_name.iter().map(|(name, group)| self.group_info(name, group));
         Ok(ControlReply::SnapshotGroups(groups.collect()))
     }
 
     fn group_info(&self, name: &Name, group: &GroupRecord) -> SnapshotGroupInfo {
-        let state = match self.groups.cutting.contains(name) {
+        let state = match self.volumes.groups.cutting.contains(name) {
             true => SnapshotState::Creating,
             false => SnapshotState::Available,
         };
@@ -104,12 +104,12 @@ impl ClusterState {
 
     /// A member of a group.
     fn member(&self, group: &Name, volume: VolumeId) -> (&Volume, &SnapshotRecord) {
-        let volume = self.volumes.get(&volume).expect("U1: the volume of a member exists");
+        let volume = self.volumes.table.get(&volume).expect("U1: the volume of a member exists");
         (volume, volume.snapshots.get(group).expect("U1: a member is a snapshot of the group's name"))
     }
 
     pub(in crate::state) fn snapshot_group_delete(&mut self, name: &Name) -> Outcome {
-        let group = self.groups.by_name.get(name).ok_or_else(|| not_found("snapshot group", name))?;
+        let group = self.volumes.groups.by_name.get(name).ok_or_else(|| not_found("snapshot group", name))?;
         let volumes: Vec<VolumeId> = group.members.keys().copied().collect();
         for volume in &volumes {
             let (volume, snapshot) = self.member(name, *volume);
@@ -117,34 +117,34 @@ impl ClusterState {
             self.check_detached(volume, snapshot)?;
         }
         for volume in volumes {
-            if self.is_listed(&self.volumes[&volume]) {
+            if self.is_listed(&self.volumes.table[&volume]) {
                 self.drop_snapshot(volume, name);
             }
         }
         // What is in the bin can be brought back with all that it had.
-        self.groups.by_name.remove(name);
+        self.volumes.groups.by_name.remove(name);
         self.end_cuts();
         self.done()
     }
 
     pub(in crate::state) fn group_volumes(&self, name: &Name) -> impl Iterator<Item = VolumeId> + use<'_> {
-        self.groups.by_name.get(name).into_iter().flat_map(|group| group.members.keys().copied())
+        self.volumes.groups.by_name.get(name).into_iter().flat_map(|group| group.members.keys().copied())
     }
 
     /// The caller renames the members too (U1).
     pub(in crate::state) fn rename_group(&mut self, from: &Name, to: &Name) {
-        if let Some(group) = self.groups.by_name.remove(from) {
-            self.groups.by_name.insert(to.clone(), group);
+        if let Some(group) = self.volumes.groups.by_name.remove(from) {
+            self.volumes.groups.by_name.insert(to.clone(), group);
         }
-        if self.groups.cutting.remove(from) {
-            self.groups.cutting.insert(to.clone());
+        if self.volumes.groups.cutting.remove(from) {
+            self.volumes.groups.cutting.insert(to.clone());
         }
     }
 
     /// A volume has another backing, on which all its snapshots are available.
     pub(in crate::state) fn move_group_members(&mut self, from: VolumeId, to: VolumeId) {
-        for snapshot in self.volumes[&to].snapshots.values() {
-            if let Some(group) = self.groups.by_name.get_mut(&snapshot.name)
+        for snapshot in self.volumes.table[&to].snapshots.values() {
+            if let Some(group) = self.volumes.groups.by_name.get_mut(&snapshot.name)
                 && group.members.get(&from) == Some(&snapshot.id)
             {
                 group.members.remove(&from);
@@ -156,7 +156,7 @@ impl ClusterState {
 
     /// With which others a snapshot was taken.
     pub(super) fn group_of(&self, volume: &Volume, snapshot: &SnapshotRecord) -> Option<&Name> {
-        let (name, group) = self.groups.by_name.get_key_value(&snapshot.name)?;
+        let (name, group) = self.volumes.groups.by_name.get_key_value(&snapshot.name)?;
         (group.members.get(&volume.id()) == Some(&snapshot.id)).then_some(name)
     }
 
@@ -167,12 +167,12 @@ impl ClusterState {
         snapshots: impl IntoIterator<Item = &'a SnapshotRecord>,
     ) {
         for snapshot in snapshots {
-            let Some(group) = self.groups.by_name.get_mut(&snapshot.name) else { continue };
+            let Some(group) = self.volumes.groups.by_name.get_mut(&snapshot.name) else { continue };
             if group.members.get(&volume) == Some(&snapshot.id) {
                 group.members.remove(&volume);
             }
             if group.members.is_empty() {
-                self.groups.by_name.remove(&snapshot.name);
+                self.volumes.groups.by_name.remove(&snapshot.name);
             }
         }
         self.end_cuts();
@@ -180,13 +180,13 @@ impl ClusterState {
 
     /// After a floor has passed, or members have left.
     pub(in crate::state) fn end_cuts(&mut self) {
-        let cutting = std::mem::take(&mut self.groups.cutting);
-        self.groups.cutting = cutting.into_iter().filter(|name| self.unsettled(name).is_some()).collect();
+        let cutting = std::mem::take(&mut self.volumes.groups.cutting);
+        self.volumes.groups.cutting = cutting.into_iter().filter(|name| self.unsettled(name).is_some()).collect();
     }
 
     /// A member of a group whose volume's PGs don't all hold to its new stack yet.
     fn unsettled(&self, group: &Name) -> Option<&Volume> {
-        let members = self.groups.by_name.get(group)?.members.keys().map(|volume| self.member(group, *volume));
+        let members = self.volumes.groups.by_name.get(group)?.members.keys().map(|volume| self.member(group, *volume));
         let is_creating = |(volume, snapshot): &(&Volume, &SnapshotRecord)| {
             self.backing_of(volume).snapshot_state(snapshot) == SnapshotState::Creating
         };
@@ -195,19 +195,19 @@ impl ClusterState {
 
     /// U2: what a volume waits for that is frozen together with others.
     pub(in crate::state) fn cut_waits_for(&self, volume: VolumeId) -> Option<String> {
-        let is_in = |group: &&Name| self.groups.by_name[*group].members.contains_key(&volume);
-        let unsettled = self.groups.cutting.iter().filter(is_in).find_map(|group| self.unsettled(group))?;
+        let is_in = |group: &&Name| self.volumes.groups.by_name[*group].members.contains_key(&volume);
+        let unsettled = self.volumes.groups.cutting.iter().filter(is_in).find_map(|group| self.unsettled(group))?;
         self.backing_of(unsettled).barrier.map(|barrier| self.waiting_for(barrier))
     }
 
     /// U2: the members of the cuts in progress that include this volume.
     pub(in crate::state) fn cut_with(&self, volume: VolumeId) -> BTreeSet<VolumeId> {
-        let cuts = self.groups.cutting.iter().map(|group| &self.groups.by_name[group].members);
+        let cuts = self.volumes.groups.cutting.iter().map(|group| &self.volumes.groups.by_name[group].members);
         cuts.filter(|members| members.contains_key(&volume)).flat_map(|members| members.keys().copied()).collect()
     }
 
     pub(in crate::state) fn assert_groups(&self) {
-        for (name, group) in &self.groups.by_name {
+        for (name, group) in &self.volumes.groups.by_name {
             assert!(!group.members.is_empty(), "U1: group {name} has members");
             for (volume, id) in &group.members {
                 let (_, snapshot) = self.member(name, *volume);
@@ -215,12 +215,12 @@ impl ClusterState {
                 assert!(snapshot.taken_at == group.taken_at, "U1: {name} of {volume} is of the group's moment");
             }
             assert!(
-                self.groups.cutting.contains(name) == self.unsettled(name).is_some(),
+                self.volumes.groups.cutting.contains(name) == self.unsettled(name).is_some(),
                 "U2: the cut of {name} is under way until all its snapshots are available"
             );
         }
         assert!(
-            self.groups.cutting.iter().all(|name| self.groups.by_name.contains_key(name)),
+            self.volumes.groups.cutting.iter().all(|name| self.volumes.groups.by_name.contains_key(name)),
             "U2: cuts are of groups"
         );
     }

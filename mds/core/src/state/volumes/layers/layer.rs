@@ -25,13 +25,13 @@ pub(in crate::state) struct LayerRecord {
 impl ClusterState {
     /// Whether the pool has room for so many more.
     pub(in crate::state) fn check_room_for_layers(&self, pool: PoolId, more: usize) -> Result<(), ControlError> {
-        let all = self.layers.len();
+        let all = self.volumes.layers.len();
         if all + more > LAYERS_MAX {
             self.wait_for_purge(None)?;
             let most = format!("a cluster can have at most {LAYERS_MAX}");
             return Err(limit(format!("cannot add {more} layers to the existing {all} layers: {most}")));
         }
-        let in_pool = self.census.layers.of(pool);
+        let in_pool = self.volumes.census.layers.of(pool);
         if let Some(most) = self.rules().layers_per_pool_max().filter(|most| in_pool + more > *most) {
             let most = format!("a pool can have at most {most}");
             return Err(limit(format!("cannot add {more} layers to the {in_pool} layers in the pool: {most}")));
@@ -50,10 +50,10 @@ impl ClusterState {
         volume: VolumeId,
         parent: Option<LayerId>,
     ) -> LayerId {
-        self.census.layers.add(pool);
+        self.volumes.census.layers.add(pool);
         let id = LayerId(self.next.layer);
         self.next.layer += 1;
-        self.layers.insert(id, LayerRecord { volume, parent });
+        self.volumes.layers.insert(id, LayerRecord { volume, parent });
         self.layer_made();
         id
     }
@@ -64,7 +64,7 @@ impl ClusterState {
     }
 
     pub(in crate::state) fn chain(&self, top: LayerId) -> impl Iterator<Item = LayerId> + '_ {
-        let parent = |id: &LayerId| self.layers.get(id).expect("L2: what is in a stack exists").parent;
+        let parent = |id: &LayerId| self.volumes.layers.get(id).expect("L2: what is in a stack exists").parent;
         std::iter::successors(Some(top), parent)
     }
 
@@ -99,9 +99,9 @@ impl ClusterState {
             if ids.contains(*layer) {
                 continue;
             }
-            let before = self.layers.range(..layer).rfind(stays).map_or(0, |(id, _)| id.0);
+            let before = self.volumes.layers.range(..layer).rfind(stays).map_or(0, |(id, _)| id.0);
             let behind = (Bound::Excluded(*layer), Bound::Unbounded);
-            let after = self.layers.range(behind).find(stays).map_or(self.next.layer, |(id, _)| id.0);
+            let after = self.volumes.layers.range(behind).find(stays).map_or(self.next.layer, |(id, _)| id.0);
             ids.insert(LayerId(before + 1), LayerId(after - 1));
         }
         ids

@@ -46,23 +46,23 @@ impl Locks {
 
 impl ClusterState {
     pub(crate) fn lock_time(&self) -> LockTime {
-        self.locks.time
+        self.volumes.locks.time
     }
 
     /// Whether the leader has to record its time: a lock ends, the period is over, or the estimates of the ends are wrong.
     pub(crate) fn is_lock_clock_due(&self, now: LockTime) -> bool {
-        let Locks { time, held, first_end } = &self.locks;
+        let Locks { time, held, first_end } = &self.volumes.locks;
         let is_outdated = now.running >= time.running + CLOCK_PERIOD || now.unix.abs_diff(time.unix) > 2 * CLOCK_PERIOD;
         !held.is_empty() && (now.running > *first_end || is_outdated)
     }
 
     pub(in crate::state) fn lock_clock_set(&mut self, now: LockTime) -> Outcome {
-        self.locks.advance(now);
+        self.volumes.locks.advance(now);
         self.unchanged()
     }
 
     pub(super) fn is_locked(&self, snapshot: &SnapshotRecord) -> bool {
-        self.locks.held.contains_key(&snapshot.id)
+        self.volumes.locks.held.contains_key(&snapshot.id)
     }
 
     pub(in crate::state) fn snapshot_lock(&mut self, snapshots: &[DiskName], rule: LockRule, at: LockTime) -> Outcome {
@@ -71,13 +71,13 @@ impl ClusterState {
             let count = snapshots.len();
             return Err(invalid(format!("a request can lock 1 to {LOCKED_AT_ONCE_MAX} snapshots, not {count}")));
         }
-        let now = self.locks.time.running.max(at.running);
+        let now = self.volumes.locks.time.running.max(at.running);
         let (end, mut ids) = (now.saturating_add(seconds), Vec::new());
         for disk in snapshots {
             let (volume, snapshot) = self.lockable(disk)?;
             self.admit(volume, Operation::Lock)?;
             self.check_not_named_like_point(volume.id(), &snapshot.name)?;
-            if let Some((held, until)) = self.locks.held.get(&snapshot.id).filter(|(_, until)| *until >= now)
+            if let Some((held, until)) = self.volumes.locks.held.get(&snapshot.id).filter(|(_, until)| *until >= now)
                 && (*held > mode || *until > end)
             {
                 let left = span(until - now);
@@ -88,9 +88,9 @@ impl ClusterState {
             }
             ids.push(snapshot.id);
         }
-        self.locks.advance(at);
-        self.locks.held.extend(ids.into_iter().map(|id| (id, (mode, end))));
-        self.locks.first_end = self.locks.first_end.min(end);
+        self.volumes.locks.advance(at);
+        self.volumes.locks.held.extend(ids.into_iter().map(|id| (id, (mode, end))));
+        self.volumes.locks.first_end = self.volumes.locks.first_end.min(end);
         let locked = snapshots.iter().filter_map(|disk| self.lockable(disk).ok());
         let snapshots = locked.filter_map(|(volume, snapshot)| self.locked(volume, snapshot)).collect();
         Ok(ControlReply::Locks(LockPage { snapshots, next: None }))
@@ -98,11 +98,11 @@ impl ClusterState {
 
     pub(in crate::state) fn snapshot_unlock(&mut self, disk: &DiskName) -> Outcome {
         let (volume, snapshot) = self.lockable(disk)?;
-        if self.locks.of(snapshot.id).is_some_and(|lock| lock.mode == LockMode::Compliance) {
+        if self.volumes.locks.of(snapshot.id).is_some_and(|lock| lock.mode == LockMode::Compliance) {
             self.check_unlocked(volume, snapshot)?;
         }
         let id = snapshot.id;
-        self.locks.held.remove(&id);
+        self.volumes.locks.held.remove(&id);
         self.unchanged()
     }
 
@@ -115,9 +115,9 @@ impl ClusterState {
 
     /// C1
     pub(super) fn check_unlocked(&self, volume: &Volume, snapshot: &SnapshotRecord) -> Result<(), ControlError> {
-        let Some((mode, end)) = self.locks.held.get(&snapshot.id) else { return Ok(()) };
+        let Some((mode, end)) = self.volumes.locks.held.get(&snapshot.id) else { return Ok(()) };
         let (disk, left) =
-            (format!("{}@{}", volume.name, snapshot.name), span(end.saturating_sub(self.locks.time.running)));
+            (format!("{}@{}", volume.name, snapshot.name), span(end.saturating_sub(self.volumes.locks.time.running)));
         let way = match mode {
             LockMode::Governance => {
                 format!("a security administrator can lift that with `ashlar snapshot unlock {disk}`")
@@ -129,7 +129,7 @@ impl ClusterState {
 
     /// Names the lock that is hardest to get rid of, so that nobody lifts the others in vain.
     pub(in crate::state) fn check_has_no_locks(&self, volume: &Volume) -> Result<(), ControlError> {
-        let strongest = volume.snapshots.values().max_by_key(|snapshot| self.locks.held.get(&snapshot.id));
+        let strongest = volume.snapshots.values().max_by_key(|snapshot| self.volumes.locks.held.get(&snapshot.id));
         strongest.map_or(Ok(()), |snapshot| self.check_unlocked(volume, snapshot))
     }
 
@@ -137,8 +137,8 @@ impl ClusterState {
         let mut page = LockPage::default();
         if let Some(name) = volume {
             page.snapshots = self.locks_of(self.volume(name)?).collect();
-        } else if !self.locks.held.is_empty() {
-            let behind = self.volumes.range((after.map_or(Unbounded, Excluded), Unbounded));
+        } else if !self.volumes.locks.held.is_empty() {
+            let behind = self.volumes.table.range((after.map_or(Unbounded, Excluded), Unbounded));
             for volume in behind.filter(|volume| self.is_listed(volume)) {
                 page.snapshots.extend(self.locks_of(volume));
                 if page.snapshots.len() >= PAGE_LOCKS {
@@ -155,7 +155,7 @@ impl ClusterState {
     }
 
     fn locked(&self, volume: &Volume, snapshot: &SnapshotRecord) -> Option<LockedSnapshot> {
-        let lock = self.locks.of(snapshot.id)?;
+        let lock = self.volumes.locks.of(snapshot.id)?;
         let (volume, name) = ((volume.stable_id, volume.name.clone()), (snapshot.id, snapshot.name.clone()));
         Some(LockedSnapshot::new(volume, name, snapshot.taken_at, lock))
     }
@@ -163,12 +163,13 @@ impl ClusterState {
     /// For a restore, which follows the disks: a lock may have ended after the backup, and its snapshot be deleted.
     pub(in crate::state) fn forget_locks_of_deleted_snapshots(&mut self) {
         let snapshots = self.listed_volumes().flat_map(|volume| volume.snapshots.values());
-        self.locks.held = snapshots.filter_map(|it| Some((it.id, *self.locks.held.get(&it.id)?))).collect();
+        self.volumes.locks.held =
+            snapshots.filter_map(|it| Some((it.id, *self.volumes.locks.held.get(&it.id)?))).collect();
     }
 
     pub(in crate::state) fn assert_locks(&self) {
         let locked = self.listed_volumes().flat_map(|volume| volume.snapshots.values()).filter(|it| self.is_locked(it));
-        assert!(locked.count() == self.locks.held.len(), "C1: every locked snapshot exists, outside the bin");
+        assert!(locked.count() == self.volumes.locks.held.len(), "C1: every locked snapshot exists, outside the bin");
     }
 }
 

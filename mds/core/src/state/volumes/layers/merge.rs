@@ -75,10 +75,10 @@ impl ClusterState {
 
     pub(in crate::state) fn drop_snapshot_unreported(&mut self, volume: VolumeId, name: &Name) {
         let used_before = self.layers_in_use(volume);
-        let record = self.volumes.get_mut(&volume).expect("the caller looked it up");
+        let record = self.volumes.table.get_mut(&volume).expect("the caller looked it up");
         let snapshot = record.snapshots.remove(name).expect("the caller looked it up");
         self.leave_groups(volume, [&snapshot]);
-        self.undo.remove(&snapshot.id);
+        self.volumes.undo.remove(&snapshot.id);
         if self.retire_unreached(volume, &used_before) {
             self.raise_floor(volume, |_| {});
         }
@@ -90,34 +90,34 @@ impl ClusterState {
         self.revise_move(volume);
         // G3
         let retiring = self.backings().get(&volume).map(|backing| backing.retiring.clone()).unwrap_or_default();
-        let before = self.merges.pending.len();
+        let before = self.volumes.merges.pending.len();
         let is_over = |m: &Merge| m.volume == volume && (retiring.contains(&m.from) || retiring.contains(&m.into));
-        self.merges.pending.retain(|_, merge| !is_over(merge));
-        if self.merges.pending.len() < before {
+        self.volumes.merges.pending.retain(|_, merge| !is_over(merge));
+        if self.volumes.merges.pending.len() < before {
             self.touch_view();
         }
-        self.merges.waiting.insert(volume);
+        self.volumes.merges.waiting.insert(volume);
         self.plan_merges();
     }
 
     /// Begins what there is room for.
     fn plan_merges(&mut self) {
         self.forget_ended_reviews();
-        if self.merges.waiting.is_empty() {
+        if self.volumes.merges.waiting.is_empty() {
             return;
         }
         let mut room = self.room_for_merges();
         while room > 0 {
-            let Some(volume) = self.merges.waiting.pop_first() else { return };
-            self.reviewed.postponed.remove(&volume);
+            let Some(volume) = self.volumes.merges.waiting.pop_first() else { return };
+            self.volumes.reviewed.postponed.remove(&volume);
             let pairs = self.mergeable(volume, |_, _| true);
             if !pairs.is_empty() && self.needs_review(self.backing(volume).pool) {
-                self.reviewed.postponed.insert(volume);
+                self.volumes.reviewed.postponed.insert(volume);
                 continue;
             }
             for (from, into) in pairs {
                 if room == 0 {
-                    self.merges.waiting.insert(volume);
+                    self.volumes.merges.waiting.insert(volume);
                     return;
                 }
                 self.begin_merge(volume, from, into);
@@ -128,14 +128,14 @@ impl ClusterState {
 
     /// How many more merges may begin.
     pub(crate) fn room_for_merges(&self) -> usize {
-        let pending = self.merges.pending.len();
+        let pending = self.volumes.merges.pending.len();
         let running = pending - self.paused_merges().count();
         let most = self.running_merges_max();
         most.saturating_sub(running).min((most + PAUSED_MERGES_MAX).saturating_sub(pending))
     }
 
     fn running_merges_max(&self) -> usize {
-        let wanted = if self.rules().scales_merges_with_pgs() { self.pgs.len() / PGS_PER_MERGE } else { 0 };
+        let wanted = if self.rules().scales_merges_with_pgs() { self.placement.pgs().len() / PGS_PER_MERGE } else { 0 };
         wanted.clamp(MERGES_MAX, MERGES_OF_LARGE_CLUSTER_MAX)
     }
 
@@ -143,18 +143,18 @@ impl ClusterState {
     fn begin_merge(&mut self, volume: VolumeId, from: LayerId, into: LayerId) -> u64 {
         self.touch_view();
         let pgs = self.pgs_of_volume(self.backing(volume));
-        let id = self.merges.next;
-        self.merges.next += 1;
-        self.merges.pending.insert(id, Merge::new(id, volume, from, into, pgs));
+        let id = self.volumes.merges.next;
+        self.volumes.merges.next += 1;
+        self.volumes.merges.pending.insert(id, Merge::new(id, volume, from, into, pgs));
         id
     }
 
     /// Makes a merge pending that the OSDs had begun before a restore. It replaces the planned merges that are in its way.
     pub(in crate::state) fn resume_merge(&mut self, from: LayerId, into: LayerId) {
-        let Some(volume) = self.layers.get(&into).map(|layer| layer.volume) else { return };
+        let Some(volume) = self.volumes.layers.get(&into).map(|layer| layer.volume) else { return };
         let backing = self.backing(volume);
         let children =
-            self.layers_in_use(backing.id).into_iter().filter(|layer| self.layers[layer].parent == Some(from));
+            self.layers_in_use(backing.id).into_iter().filter(|layer| self.volumes.layers[layer].parent == Some(from));
         if !children.eq([into])
             || backing.floor.closed
             || self.tips(backing.id).any(|tip| tip == from)
@@ -164,9 +164,12 @@ impl ClusterState {
         {
             return;
         }
-        self.merges.pending.retain(|_, merge| [merge.from, merge.into].iter().all(|l| ![from, into].contains(l)));
-        if self.merges.pending.len() >= self.merges_max() {
-            self.merges.waiting.extend(self.merges.pending.pop_first().map(|(_, merge)| merge.volume));
+        self.volumes
+            .merges
+            .pending
+            .retain(|_, merge| [merge.from, merge.into].iter().all(|l| ![from, into].contains(l)));
+        if self.volumes.merges.pending.len() >= self.merges_max() {
+            self.volumes.merges.waiting.extend(self.volumes.merges.pending.pop_first().map(|(_, merge)| merge.volume));
         }
         self.forget_ended_reviews();
         self.begin_merge(volume, from, into);
@@ -190,11 +193,11 @@ impl ClusterState {
         let used = self.layers_in_use(backing.id);
         let mut children: BTreeMap<LayerId, Vec<LayerId>> = BTreeMap::new();
         for layer in &used {
-            if let Some(parent) = self.layers[layer].parent {
+            if let Some(parent) = self.volumes.layers[layer].parent {
                 children.entry(parent).or_default().push(*layer);
             }
         }
-        let own = self.merges.pending.values().filter(|merge| merge.volume == volume);
+        let own = self.volumes.merges.pending.values().filter(|merge| merge.volume == volume);
         let mut busy: BTreeSet<LayerId> = own.flat_map(|merge| [merge.from, merge.into]).collect();
         let mut pairs = Vec::new();
         let deferred = self.deferred_layers(volume);
@@ -217,7 +220,7 @@ impl ClusterState {
 
     /// Whether it is being taken apart.
     pub(in crate::state) fn is_merging(&self, layer: LayerId) -> bool {
-        self.merges.pending.values().any(|merge| merge.from == layer)
+        self.volumes.merges.pending.values().any(|merge| merge.from == layer)
     }
 
     /// Whether the lowest layer would be taken apart if it were not being filled (Z3).
@@ -226,18 +229,18 @@ impl ClusterState {
         let lowest = self.lowest_layer(backing);
         let is_tip = self.tips(backing.id).any(|tip| tip == lowest);
         let used = self.layers_in_use(backing.id);
-        let children = used.iter().filter(|layer| self.layers[layer].parent == Some(lowest)).count();
+        let children = used.iter().filter(|layer| self.volumes.layers[layer].parent == Some(lowest)).count();
         !is_tip && children == 1 && !self.is_merging(lowest) && !self.deferred_layers(volume).contains(&lowest)
     }
 
     /// The PGs that have not finished a pending merge.
     pub(crate) fn merge_waits_for(&self, id: u64) -> Option<&[PgId]> {
-        self.merges.pending.get(&id).map(|merge| &merge.pgs[..])
+        self.volumes.merges.pending.get(&id).map(|merge| &merge.pgs[..])
     }
 
     /// A merge that isn't known was done or given up before: the answer to a late or repeated message is the same.
     pub(in crate::state) fn merge_done(&mut self, id: u64, pgs: &[PgId]) -> Outcome {
-        let Some(merge) = self.merges.pending.get_mut(&id) else {
+        let Some(merge) = self.volumes.merges.pending.get_mut(&id) else {
             return self.unchanged();
         };
         if !remove_passed(&mut merge.pgs, pgs) {
@@ -245,7 +248,7 @@ impl ClusterState {
         }
         if merge.pgs.is_empty() {
             let Merge { volume, from, into, .. } = merge.clone();
-            self.merges.pending.remove(&id);
+            self.volumes.merges.pending.remove(&id);
             self.take_out_merged(volume, from, into);
         }
         self.touch_view();
@@ -254,8 +257,8 @@ impl ClusterState {
 
     /// Nothing is left of `from`: its child stands where it stood, and the PGs are told to forget it.
     fn take_out_merged(&mut self, volume: VolumeId, from: LayerId, into: LayerId) {
-        let below = self.layers[&from].parent;
-        self.layers.get_mut(&into).expect("G1").parent = below;
+        let below = self.volumes.layers[&from].parent;
+        self.volumes.layers.get_mut(&into).expect("G1").parent = below;
         self.backing_mut(volume).retiring.insert(from);
         self.raise_floor(volume, |_| {});
         self.revise_merges(volume);
@@ -263,29 +266,32 @@ impl ClusterState {
 
     /// Plans no merge of the backing until the next change of its layers.
     pub(in crate::state) fn hold_merges(&mut self, id: VolumeId) {
-        self.merges.waiting.remove(&id);
+        self.volumes.merges.waiting.remove(&id);
     }
 
     /// A deleted volume has nothing to merge any more.
     pub(in crate::state) fn forget_merges(&mut self, volume: VolumeId) {
-        self.merges.waiting.remove(&volume);
-        self.reviewed.postponed.remove(&volume);
-        self.merges.pending.retain(|_, merge| merge.volume != volume);
+        self.volumes.merges.waiting.remove(&volume);
+        self.volumes.reviewed.postponed.remove(&volume);
+        self.volumes.merges.pending.retain(|_, merge| merge.volume != volume);
         self.plan_merges();
     }
 
     pub(in crate::state) fn assert_merges(&self) {
         let mut busy = BTreeSet::new();
-        assert!(self.merges.pending.len() <= self.merges_max(), "no more merges than are told");
-        for (id, merge) in &self.merges.pending {
+        assert!(self.volumes.merges.pending.len() <= self.merges_max(), "no more merges than are told");
+        for (id, merge) in &self.volumes.merges.pending {
             let backing = self.backings().get(&merge.volume).expect("G1: the volume of a merge exists");
             let used = self.layers_in_use(backing.id);
             let in_use = |layer: &LayerId| used.contains(layer) && !backing.retiring.contains(layer);
-            assert!(*id == merge.id && *id < self.merges.next, "merge {id} was given out");
+            assert!(*id == merge.id && *id < self.volumes.merges.next, "merge {id} was given out");
             assert!(!backing.floor.closed, "G3: {} is deleted", backing.id);
             assert!(in_use(&merge.from) && in_use(&merge.into), "G1: both layers of merge {id} are in use");
-            assert!(self.layers[&merge.into].parent == Some(merge.from), "G1: merge {id} is of parent and child");
-            let children = used.iter().filter(|layer| self.layers[layer].parent == Some(merge.from)).count();
+            assert!(
+                self.volumes.layers[&merge.into].parent == Some(merge.from),
+                "G1: merge {id} is of parent and child"
+            );
+            let children = used.iter().filter(|layer| self.volumes.layers[layer].parent == Some(merge.from)).count();
             assert!(children == 1, "G1: merge {id} is into the only child");
             assert!(self.tips(backing.id).all(|tip| tip != merge.from), "G1: merge {id} takes no tip apart");
             assert!(busy.insert(merge.from) && busy.insert(merge.into), "G2: merge {id}");

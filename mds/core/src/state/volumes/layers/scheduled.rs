@@ -19,7 +19,8 @@ impl ClusterState {
         taken_at: u64,
     ) -> Outcome {
         let names = self.names_of(volumes)?;
-        if volumes.iter().any(|id| self.volumes[id].snapshots.values().any(|snapshot| snapshot.run == Some(run))) {
+        if volumes.iter().any(|id| self.volumes.table[id].snapshots.values().any(|snapshot| snapshot.run == Some(run)))
+        {
             return self.unchanged();
         }
         let first_new = SnapshotId(self.next.snapshot);
@@ -107,7 +108,7 @@ impl ClusterState {
 
     pub(in crate::state) fn is_snapshot_in_use(&self, volume: &Volume, snapshot: &SnapshotRecord) -> bool {
         let has_dependents = |id: VolumeId| {
-            let volume = &self.volumes[&id];
+            let volume = &self.volumes.table[&id];
             let snapshot = &volume.snapshots[&snapshot.name];
             snapshot.owner.is_some()
                 || self.is_locked(snapshot)

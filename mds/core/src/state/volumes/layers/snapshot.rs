@@ -73,7 +73,7 @@ impl ClusterState {
             self.unreserve(volume);
         }
         self.take_snapshot(volume, name.clone(), taken_at);
-        let record = &self.volumes[&volume];
+        let record = &self.volumes.table[&volume];
         Ok(ControlReply::Snapshot(self.snapshot_info(record, &record.snapshots[&name])))
     }
 
@@ -96,7 +96,7 @@ impl ClusterState {
         let (id, renamed) = (record.id(), SnapshotRecord { name: to.clone(), run: None, ..snapshot.clone() });
         // Whoever names an undo snapshot wants to keep it.
         let info = SnapshotInfo { expires_at: None, ..self.snapshot_info(record, &renamed) };
-        self.undo.remove(&renamed.id);
+        self.volumes.undo.remove(&renamed.id);
         let snapshots = &mut self.volume_mut(id).snapshots;
         snapshots.remove(name);
         snapshots.insert(to, renamed);
@@ -140,13 +140,13 @@ impl ClusterState {
 
     /// Freezes the top. The caller has checked that it can.
     pub(in crate::state) fn take_snapshot(&mut self, volume: VolumeId, name: Name, taken_at: u64) -> SnapshotId {
-        let size = self.volumes[&volume].size;
+        let size = self.volumes.table[&volume].size;
         let (layer, revision) = self.freeze_top(volume);
         let id = SnapshotId(self.next.snapshot);
         self.next.snapshot += 1;
         let snapshot =
             SnapshotRecord { id, name: name.clone(), layer, size, taken_at, revision, owner: None, run: None };
-        let record = self.volumes.get_mut(&volume).expect("looked up above");
+        let record = self.volumes.table.get_mut(&volume).expect("looked up above");
         record.snapshots.insert(name, snapshot);
         id
     }
@@ -196,7 +196,7 @@ impl ClusterState {
         }
         self.replace_top(id, Some(layer), size);
         self.mark_mirror_writable(id);
-        Ok(ControlReply::Volume(self.volume_info(&self.volumes[&id])))
+        Ok(ControlReply::Volume(self.volume_info(&self.volumes.table[&id])))
     }
 
     /// Discards the top layer for an empty one on `parent`, and ends the volume's own attachments.
@@ -207,7 +207,7 @@ impl ClusterState {
         self.touch_owned(id);
         self.revise_reserve(id, false);
         self.retire_unreached(id, &used_before);
-        let ended: Vec<_> = self.volumes[&id].own_attachments().map(|attachment| attachment.id).collect();
+        let ended: Vec<_> = self.volumes.table[&id].own_attachments().map(|attachment| attachment.id).collect();
         self.end_attachments(id, &ended);
         self.raise_floor(id, |_| {});
         self.revise_merges(id);
@@ -229,7 +229,7 @@ impl ClusterState {
             (_, have, need) if have < need => Some(format!("has {have} members in sync, and writes need {need}")),
             _ => None,
         };
-        let of_pool = self.pgs.impaired_of_pool(pool);
+        let of_pool = self.placement.pgs().impaired_of_pool(pool);
         let in_trouble = of_pool.filter_map(|config| trouble(config).map(|trouble| (config.pg, trouble))).next();
         in_trouble.map_or(Ok(()), |(pg, trouble)| {
             Err(unavailable(format!("{refusal} now: {pg} {trouble}; see `ashlar status`")))

@@ -19,7 +19,7 @@ pub(crate) struct UnsentLayers {
 
 impl ClusterState {
     pub(crate) fn writable_mirrors(&self) -> &BTreeSet<MirrorId> {
-        &self.mirrors.writable
+        &self.volumes.mirrors.writable
     }
 
     /// Returns `None` if the mirror would need a point even with empty layers.
@@ -28,7 +28,7 @@ impl ClusterState {
         let point = mirror.newest()?;
         let snapshot = point.id.snapshot();
         let mut unsent = UnsentLayers { layers: vec![], pools: BTreeSet::new(), point: point.id, volumes: vec![] };
-        for volume in volumes_of(mirror).map(|id| &self.volumes[&id]) {
+        for volume in volumes_of(mirror).map(|id| &self.volumes.table[&id]) {
             let frozen = volume.snapshots.get(&snapshot).filter(|frozen| frozen.size == volume.size)?;
             let above = self.chain(self.backing_of(volume).top).position(|layer| layer == frozen.layer)?;
             unsent.layers.extend(self.chain(self.backing_of(volume).top).take(above));
@@ -41,13 +41,13 @@ impl ClusterState {
     /// Whether `unsent` still covers all changes. Under the same top, merges move blocks only among its layers.
     pub(crate) fn has_same_unsent_layers(&self, id: MirrorId, unsent: &UnsentLayers) -> bool {
         let is_same = |(id, top, size): &(VolumeId, LayerId, u64)| {
-            self.volumes.get(id).is_some_and(|volume| (self.backing_of(volume).top, volume.size) == (*top, *size))
+            self.volumes.table.get(id).is_some_and(|volume| (self.backing_of(volume).top, volume.size) == (*top, *size))
         };
         let point = self.mirror(id).and_then(|mirror| mirror.newest());
         point.is_some_and(|point| point.id == unsent.point) && unsent.volumes.iter().all(is_same)
     }
 
     pub(crate) fn pool_configs(&self, pool: PoolId) -> impl Iterator<Item = &PgConfig> {
-        self.pgs.of_pool(pool)
+        self.placement.pgs().of_pool(pool)
     }
 }

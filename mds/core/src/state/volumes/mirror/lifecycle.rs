@@ -27,7 +27,7 @@ impl ClusterState {
             return Err(exists("mirror", name));
         }
         let count = volumes.len();
-        check_member_count(count, self.mirrors.member_count() + count)?;
+        check_member_count(count, self.volumes.mirrors.member_count() + count)?;
         let mut named = BTreeSet::new();
         if let Some(volume) = volumes.iter().find(|volume| !named.insert(*volume)) {
             return Err(invalid(format!("volume {volume} is named twice")));
@@ -67,7 +67,7 @@ impl ClusterState {
         }
         self.check_mirror_name(&mirror)?;
         volumes_of(&mirror).for_each(|volume| self.set_key_local(volume, false));
-        self.mirrors.writable.insert(mirror.id);
+        self.volumes.mirrors.writable.insert(mirror.id);
         Ok(Mirror { role: MirrorRole::Primary, term: 1, ..mirror })
     }
 
@@ -109,7 +109,7 @@ impl ClusterState {
             && !self.protects_data_without_point(&mirror);
         let points = mirror.points.clone();
         for volume in self.release_volumes(&mut mirror, at)? {
-            match is_unfinished_copy && self.volumes[&volume].snapshots.is_empty() {
+            match is_unfinished_copy && self.volumes.table[&volume].snapshots.is_empty() {
                 true if !self.rules().bins_deleted_replicas() => self.end(volume),
                 true => self.put_replica_in_bin(volume, at),
                 false => {}
@@ -136,7 +136,7 @@ impl ClusterState {
             return refuse("it may have data that the primary lacks");
         }
         let is_point = |snapshot: &Name| mirror.points.iter().any(|point| point.id.snapshot() == *snapshot);
-        let snapshots = volumes_of(&mirror).flat_map(|volume| self.volumes[&volume].snapshots.values());
+        let snapshots = volumes_of(&mirror).flat_map(|volume| self.volumes.table[&volume].snapshots.values());
         if snapshots.filter(|it| !is_point(&it.name) && self.unused_undo(it.id).is_none()).count() > 0 {
             return refuse("it has other snapshots");
         }
@@ -147,7 +147,7 @@ impl ClusterState {
     }
 
     pub(super) fn put_replica_in_bin(&mut self, volume: VolumeId, at: u64) {
-        let record = &self.volumes[&volume];
+        let record = &self.volumes.table[&volume];
         let needs_retention =
             self.rules().bins_deleted_replicas() && !self.has_set_retention(self.backing_of(record).pool);
         let (name, retention) = (record.name.clone(), needs_retention.then_some(ControlRequest::CLEAN_UP_RETENTION));
@@ -168,10 +168,10 @@ impl ClusterState {
         }
         let volumes: Vec<VolumeId> = mirror.members.iter_mut().filter_map(|member| member.volume.take()).collect();
         for volume in &volumes {
-            self.mirrors.of_volume.remove(volume);
+            self.volumes.mirrors.of_volume.remove(volume);
             self.note_replica(*volume, &mirror.peer);
         }
-        self.mirrors.writable.remove(&mirror.id);
+        self.volumes.mirrors.writable.remove(&mirror.id);
         Ok(volumes)
     }
 }

@@ -19,7 +19,7 @@ impl ClusterState {
         let volume = self.check_new_member(&name, true)?;
         let (id, refusal) = (volume.id(), format!("cannot add volume {name} to mirror {}", mirror.name));
         let refuse = |why: String| Err(wrong_state(format!("{refusal}: {why}")));
-        let members: Vec<_> = volumes_of(mirror).map(|id| &self.volumes[&id]).collect();
+        let members: Vec<_> = volumes_of(mirror).map(|id| &self.volumes.table[&id]).collect();
         if mirror.state() != MirrorState::Mirroring {
             return refuse(format!("the mirror's state is {}, and must be mirroring", mirror.state().word()));
         }
@@ -31,7 +31,7 @@ impl ClusterState {
         {
             return refuse(format!("the name of its snapshot {taken} is that of a point; rename that snapshot"));
         }
-        check_member_count(mirror.members.len() + 1, self.mirrors.member_count() + 1)?;
+        check_member_count(mirror.members.len() + 1, self.volumes.mirrors.member_count() + 1)?;
         mirror.members.push(Member {
             name,
             volume: Some(id),
@@ -66,7 +66,7 @@ impl ClusterState {
         if shared == 0 || names.len() < wanted.len() || common.is_some_and(|point| point.sizes.len() > shared) {
             return Err(invalid(format!("the peer's volumes do not match those of mirror {name}")));
         }
-        check_member_count(wanted.len(), self.mirrors.member_count() - mirror.members.len() + wanted.len())?;
+        check_member_count(wanted.len(), self.volumes.mirrors.member_count() - mirror.members.len() + wanted.len())?;
         for (member, size) in &wanted {
             check_size(*size)?;
             member.settings.qos.check().map_err(|error| invalid(error.to_string()))?;
@@ -120,10 +120,10 @@ impl ClusterState {
     /// running. One without snapshots goes to the bin, because none of its copies was ever complete.
     pub(super) fn release_members_from(&mut self, mirror: &mut Mirror, count: usize, at: u64) {
         for volume in mirror.members.split_off(count).into_iter().filter_map(|member| member.volume) {
-            self.mirrors.of_volume.remove(&volume);
+            self.volumes.mirrors.of_volume.remove(&volume);
             self.note_replica(volume, &mirror.peer);
             self.renew_lineage(volume);
-            if self.volumes[&volume].snapshots.is_empty() && !mirror.points.is_empty() {
+            if self.volumes.table[&volume].snapshots.is_empty() && !mirror.points.is_empty() {
                 self.put_replica_in_bin(volume, at);
             }
         }

@@ -52,7 +52,7 @@ type Checked = Result<(), ControlError>;
 impl ClusterState {
     pub(in crate::state) fn mirror_change(&mut self, change: MirrorChange) -> Outcome {
         let MirrorChange { id, name, expected, at, action } = change;
-        let stored = self.mirrors.by_id.get(&id);
+        let stored = self.volumes.mirrors.by_id.get(&id);
         if let Some(revision) = expected
             && stored.map(|mirror| mirror.revision).unwrap_or_default() != revision
         {
@@ -140,35 +140,35 @@ impl ClusterState {
         mirror.revision = Revision(self.applied);
         mirror.kept = self.existing_kept(&mirror);
         self.read_member_settings(&mut mirror);
-        self.mirrors.of_volume.extend(volumes_of(&mirror).map(|volume| (volume, mirror.id)));
+        self.volumes.mirrors.of_volume.extend(volumes_of(&mirror).map(|volume| (volume, mirror.id)));
         let link = || Link { peer: mirror.peer.clone(), reached_at: None, trouble: None };
-        self.mirrors.links.entry(mirror.peer.clone()).or_insert_with(link);
-        self.mirrors.by_id.insert(mirror.id, mirror);
+        self.volumes.mirrors.links.entry(mirror.peer.clone()).or_insert_with(link);
+        self.volumes.mirrors.by_id.insert(mirror.id, mirror);
     }
 
     fn forget_mirror(&mut self, id: MirrorId) {
         self.stop_staging(id);
-        let Some(mirror) = self.mirrors.by_id.remove(&id) else { return };
-        self.mirrors.writable.remove(&id);
-        self.mirrors.unsettled.remove(&id);
+        let Some(mirror) = self.volumes.mirrors.by_id.remove(&id) else { return };
+        self.volumes.mirrors.writable.remove(&id);
+        self.volumes.mirrors.unsettled.remove(&id);
         for volume in volumes_of(&mirror) {
-            self.mirrors.of_volume.remove(&volume);
+            self.volumes.mirrors.of_volume.remove(&volume);
         }
-        if !self.mirrors.by_id.values().any(|other| other.peer == mirror.peer) {
-            self.mirrors.links.remove(&mirror.peer);
+        if !self.volumes.mirrors.by_id.values().any(|other| other.peer == mirror.peer) {
+            self.volumes.mirrors.links.remove(&mirror.peer);
         }
     }
 
     pub fn mirror(&self, id: MirrorId) -> Option<&Mirror> {
-        self.mirrors.by_id.get(&id)
+        self.volumes.mirrors.by_id.get(&id)
     }
 
     pub fn mirrors(&self) -> impl Iterator<Item = &Mirror> {
-        self.mirrors.by_id.values()
+        self.volumes.mirrors.by_id.values()
     }
 
     pub(super) fn mirror_of(&self, volume: VolumeId) -> Option<&Mirror> {
-        self.mirror(*self.mirrors.of_volume.get(&volume)?)
+        self.mirror(*self.volumes.mirrors.of_volume.get(&volume)?)
     }
 
     pub(super) fn is_mirror_replica(&self, volume: VolumeId) -> bool {
@@ -188,7 +188,7 @@ impl ClusterState {
     pub(super) fn mark_mirror_writable(&mut self, volume: VolumeId) {
         let primary = self.mirror_of(volume).filter(|mirror| mirror.role == MirrorRole::Primary);
         if let Some(id) = primary.map(|mirror| mirror.id) {
-            self.mirrors.writable.insert(id);
+            self.volumes.mirrors.writable.insert(id);
         }
     }
 
@@ -200,7 +200,7 @@ impl ClusterState {
     /// The volume has migrated with its points, and has a new id.
     pub(super) fn move_mirror_member(&mut self, from: VolumeId, to: VolumeId) {
         let Some(mut mirror) = self.mirror_of(from).cloned() else { return };
-        self.mirrors.of_volume.remove(&from);
+        self.volumes.mirrors.of_volume.remove(&from);
         mirror.members.iter_mut().filter(|it| it.volume == Some(from)).for_each(|it| it.volume = Some(to));
         self.store_mirror(mirror);
     }
@@ -215,7 +215,11 @@ impl ClusterState {
 
     pub(in crate::state) fn assert_mirrors(&self) {
         let members = self.mirrors().flat_map(|mirror| volumes_of(mirror).map(|volume| (volume, mirror.id)));
-        assert_eq!(members.collect::<BTreeMap<_, _>>(), self.mirrors.of_volume, "the index of mirrored volumes");
+        assert_eq!(
+            members.collect::<BTreeMap<_, _>>(),
+            self.volumes.mirrors.of_volume,
+            "the index of mirrored volumes"
+        );
         for mirror in self.mirrors() {
             let is_primary = mirror.role == MirrorRole::Primary;
             let worker = mirror.incoming.as_ref().map(|incoming| &incoming.worker);
@@ -224,14 +228,14 @@ impl ClusterState {
             let lacks_member =
                 mirror.role.is_source() && counts.last().is_some_and(|last| *last < mirror.members.len());
             assert!(counts.is_sorted() && !lacks_member, "M9: the points of {} only gain members", mirror.name);
-            for (index, volume) in volumes_of(mirror).map(|id| &self.volumes[&id]).enumerate() {
+            for (index, volume) in volumes_of(mirror).map(|id| &self.volumes.table[&id]).enumerate() {
                 assert!(
                     self.is_listed(volume) && !self.backing_of(volume).floor.closed,
                     "a mirrored volume is not deleted"
                 );
                 assert!(is_primary || volume.own_attachments().all(|a| Some(&a.gateway) == worker), "M1");
                 let has_writer = is_primary && volume.own_attachments().any(|a| !a.read_only);
-                assert!(!has_writer || self.mirrors.writable.contains(&mirror.id), "M5: a writer is noted");
+                assert!(!has_writer || self.volumes.mirrors.writable.contains(&mirror.id), "M5: a writer is noted");
                 let snapshots: Vec<_> = mirror.points.iter().map(|p| volume.snapshots.get(&p.id.snapshot())).collect();
                 let is_covered = counts.iter().map(|count| index < *count);
                 assert!(is_covered.eq(snapshots.iter().map(Option::is_some)), "M9: the points of {}", volume.name);

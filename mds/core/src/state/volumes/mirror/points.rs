@@ -12,22 +12,22 @@ impl ClusterState {
         if !mirror.role.is_source() {
             return Err(wrong_state(format!("this side of mirror {} takes no points", mirror.name)));
         }
-        volumes_of(mirror).try_for_each(|volume| self.admit(&self.volumes[&volume], Operation::TakePoint))?;
+        volumes_of(mirror).try_for_each(|volume| self.admit(&self.volumes.table[&volume], Operation::TakePoint))?;
         self.freeze_members(mirror, id, at)?;
-        let mut unsettled = self.mirrors.unsettled.remove(&mirror.id).unwrap_or_default();
+        let mut unsettled = self.volumes.mirrors.unsettled.remove(&mirror.id).unwrap_or_default();
         unsettled.retain(|earlier| self.is_unsettled(mirror, *earlier));
         unsettled.push(id);
-        self.mirrors.unsettled.insert(mirror.id, unsettled);
-        let volumes: Vec<_> = volumes_of(mirror).map(|volume| &self.volumes[&volume]).collect();
+        self.volumes.mirrors.unsettled.insert(mirror.id, unsettled);
+        let volumes: Vec<_> = volumes_of(mirror).map(|volume| &self.volumes.table[&volume]).collect();
         mirror.points.push(Point { id, taken_at: at, sizes: volumes.iter().map(|volume| volume.size).collect() });
         for (member, volume) in mirror.members.iter_mut().zip(&volumes) {
             member.labels = volume.properties.labels.clone();
         }
         if volumes.iter().flat_map(|volume| volume.own_attachments()).all(|attachment| attachment.read_only) {
-            self.mirrors.writable.remove(&mirror.id);
+            self.volumes.mirrors.writable.remove(&mirror.id);
         } else {
             // The writer may be that of a new member.
-            self.mirrors.writable.insert(mirror.id);
+            self.volumes.mirrors.writable.insert(mirror.id);
         }
         (mirror.wants_point, mirror.trouble) = (false, None);
         Ok(())
@@ -35,8 +35,9 @@ impl ClusterState {
 
     /// Whether some PG has yet to pass the barrier that freezes the point.
     pub(super) fn is_unsettled(&self, mirror: &Mirror, point: PointId) -> bool {
-        let mut waiting =
-            volumes_of(mirror).map(|id| &self.volumes[&id]).filter(|volume| self.backing_of(volume).barrier.is_some());
+        let mut waiting = volumes_of(mirror)
+            .map(|id| &self.volumes.table[&id])
+            .filter(|volume| self.backing_of(volume).barrier.is_some());
         waiting.any(|volume| {
             let snapshot = volume.snapshots.get(&point.snapshot());
             snapshot.is_some_and(|snapshot| self.backing_of(volume).snapshot_state(snapshot) == SnapshotState::Creating)
@@ -46,8 +47,8 @@ impl ClusterState {
     /// M7: the whole site may have been rolled back to this state. The peer could then have an unsettled point from
     /// the lost future, with late writes that will not happen again.
     pub(in crate::state) fn renew_unsettled_points(&mut self, era: u64) {
-        for (id, mut points) in std::mem::take(&mut self.mirrors.unsettled) {
-            let mirror = &self.mirrors.by_id[&id];
+        for (id, mut points) in std::mem::take(&mut self.volumes.mirrors.unsettled) {
+            let mirror = &self.volumes.mirrors.by_id[&id];
             points.retain(|point| mirror.point(*point).is_some() && self.is_unsettled(mirror, *point));
             if points.is_empty() {
                 continue;
@@ -61,7 +62,7 @@ impl ClusterState {
                     *old = new;
                 }
             }
-            self.mirrors.unsettled.insert(id, points);
+            self.volumes.mirrors.unsettled.insert(id, points);
             self.store_mirror(mirror);
         }
     }
@@ -111,11 +112,12 @@ impl ClusterState {
 
     /// The members that have this snapshot of a point. Those that joined later lack it (M9).
     fn members_with(&self, mirror: &Mirror, snapshot: &Name) -> Vec<VolumeId> {
-        volumes_of(mirror).filter(|volume| self.volumes[volume].snapshots.contains_key(snapshot)).collect()
+        volumes_of(mirror).filter(|volume| self.volumes.table[volume].snapshots.contains_key(snapshot)).collect()
     }
 
     pub(super) fn check_point_detached(&self, mirror: &Mirror, point: PointId) -> Checked {
-        let mut volumes = self.members_with(mirror, &point.snapshot()).into_iter().map(|volume| &self.volumes[&volume]);
+        let mut volumes =
+            self.members_with(mirror, &point.snapshot()).into_iter().map(|volume| &self.volumes.table[&volume]);
         volumes.try_for_each(|volume| self.check_detached(volume, volume.snapshot(&point.snapshot())?))
     }
 
@@ -123,7 +125,7 @@ impl ClusterState {
         let name = point.snapshot();
         for volume in self.members_with(mirror, &name) {
             // A report in every cycle would keep the volume API busy with snapshots that it does not know.
-            if self.volumes[&volume].snapshots[&name].owner.is_some() {
+            if self.volumes.table[&volume].snapshots[&name].owner.is_some() {
                 self.touch_owned(volume);
             }
             self.drop_snapshot_unreported(volume, &name);
@@ -150,7 +152,7 @@ impl ClusterState {
 
     pub(super) fn is_snapshot_name_free(&self, mirror: &Mirror, name: &Name) -> bool {
         (mirror.members.len() == 1 || self.group_volumes(name).next().is_none())
-            && volumes_of(mirror).all(|volume| !self.volumes[&volume].snapshots.contains_key(name))
+            && volumes_of(mirror).all(|volume| !self.volumes.table[&volume].snapshots.contains_key(name))
     }
 
     fn rename_snapshots(&mut self, mirror: &Mirror, from: &Name, to: &Name) {
@@ -170,7 +172,7 @@ impl ClusterState {
     /// Gives each member an empty top layer on the point, or on nothing if the point lacks it, and fences whoever has it attached.
     pub(super) fn reset_members(&mut self, mirror: &Mirror, point: Option<PointId>, sizes: Option<&[u64]>) {
         for (index, id) in volumes_of(mirror).enumerate() {
-            let volume = &self.volumes[&id];
+            let volume = &self.volumes.table[&id];
             let snapshot = point.and_then(|point| volume.snapshots.get(&point.snapshot()));
             let size = sizes.map_or(snapshot.map_or(volume.size, |snapshot| snapshot.size), |sizes| sizes[index]);
             self.replace_top(id, snapshot.map(|snapshot| snapshot.layer), size);
@@ -179,7 +181,7 @@ impl ClusterState {
 
     pub(super) fn detach_members(&mut self, mirror: &Mirror) {
         for volume in volumes_of(mirror) {
-            let ended: Vec<_> = self.volumes[&volume].own_attachments().map(|attachment| attachment.id).collect();
+            let ended: Vec<_> = self.volumes.table[&volume].own_attachments().map(|attachment| attachment.id).collect();
             self.end_attachments(volume, &ended);
         }
     }

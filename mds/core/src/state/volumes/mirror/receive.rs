@@ -87,7 +87,7 @@ impl ClusterState {
             return Ok(());
         }
         let mut growth = BTreeMap::new();
-        for (volume, size) in volumes_of(mirror).map(|id| &self.volumes[&id]).zip(&new.point.sizes) {
+        for (volume, size) in volumes_of(mirror).map(|id| &self.volumes.table[&id]).zip(&new.point.sizes) {
             // An empty stack of a clone shows its parent instead of zeroes.
             if self.backing_of(volume).origin.is_some()
                 && new.base.is_none_or(|base| !volume.snapshots.contains_key(&base.snapshot()))
@@ -115,7 +115,7 @@ impl ClusterState {
         self.detach_members(mirror);
         self.set_points_aside(mirror, base);
         // This point may be one that this side once took and set aside. It must keep its id now (M7).
-        self.mirrors.unsettled.remove(&mirror.id);
+        self.volumes.mirrors.unsettled.remove(&mirror.id);
         // A full copy that was requested during this transfer is still to come.
         mirror.resync = mirror.resync.filter(|how| *how == Resync::Full && base.is_some());
         (mirror.incoming, mirror.trouble) = (None, None);

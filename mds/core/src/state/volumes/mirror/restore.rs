@@ -21,9 +21,9 @@ impl ClusterState {
         let chunks = copies.flat_map(|copy| copy.committed.keys().chain(copy.prepared.iter().map(|(chunk, _)| chunk)));
         let written: BTreeSet<LayerId> = chunks.map(|chunk| chunk.layer).collect();
         // The disks have the late writes of these points, or else a finding sets the points aside.
-        self.mirrors.unsettled.clear();
+        self.volumes.mirrors.unsettled.clear();
         for mut mirror in self.mirrors().cloned().collect::<Vec<_>>() {
-            let is_deleted = |id| self.volumes.get(&id).is_none_or(|volume| self.backing_of(volume).floor.closed);
+            let is_deleted = |id| self.volumes.table.get(&id).is_none_or(|volume| self.backing_of(volume).floor.closed);
             let has_lost_member = volumes_of(&mirror).any(is_deleted);
             mirror.members.retain(|member| !member.volume.is_some_and(is_deleted));
             if mirror.role != MirrorRole::Primary {
@@ -40,7 +40,7 @@ impl ClusterState {
                 continue;
             }
             if mirror.role == MirrorRole::Primary {
-                self.mirrors.writable.insert(mirror.id);
+                self.volumes.mirrors.writable.insert(mirror.id);
             }
             // A difference from a damaged point would leave the two sides different without anyone noticing.
             if mirror.has_volumes() && findings.iter().any(|finding| may_damage(finding, &mirror)) {
@@ -76,7 +76,7 @@ impl ClusterState {
         self.detach_members(mirror);
         self.keep_contents(mirror, now);
         for id in volumes_of(mirror) {
-            let (stack, size) = (self.stack(self.backing(id).top), self.volumes[&id].size);
+            let (stack, size) = (self.stack(self.backing(id).top), self.volumes.table[&id].size);
             if stack.len() > STACK_LAYERS_MAX {
                 // There is no room above the snapshot.
                 self.replace_top(id, Some(stack[2]), size);
@@ -92,7 +92,7 @@ impl ClusterState {
     /// M8: the operator may have deleted the snapshot of the restore as a duplicate of the volume.
     pub(super) fn keep_data_without_point(&mut self, mirror: &mut Mirror, now: u64) {
         let equals_a_snapshot = |id: VolumeId| {
-            let volume = &self.volumes[&id];
+            let volume = &self.volumes.table[&id];
             let below = self.chain(self.backing_of(volume).top).nth(1);
             let mut lasting = volume.snapshots.values().filter(|it| self.undo_of(it).is_none());
             lasting.any(|it| Some(it.layer) == below && it.revision == self.backing_of(volume).stack_revision)

@@ -22,16 +22,16 @@ impl ClusterState {
             return Ok(());
         }
         check_primary(mirror, "demote")?;
-        for volume in volumes_of(mirror).map(|id| &self.volumes[&id]) {
+        for volume in volumes_of(mirror).map(|id| &self.volumes.table[&id]) {
             if let Some(holder) = volume.own_attachments().next().filter(|_| !force) {
                 return Err(ControlError::Attached { name: volume.name.to_string(), holder: holder.gateway.clone() });
             }
         }
-        if self.mirrors.writable.contains(&mirror.id) {
+        if self.volumes.mirrors.writable.contains(&mirror.id) {
             self.take_point(mirror, point, at)?;
         }
         self.detach_members(mirror);
-        self.mirrors.writable.remove(&mirror.id);
+        self.volumes.mirrors.writable.remove(&mirror.id);
         mirror.last_transfer = None;
         set_role(mirror, MirrorRole::Demoted { hand_over });
         Ok(())

@@ -36,7 +36,7 @@ impl ClusterState {
             return self.forget_lost_protection(mirror);
         }
         for member in &mut mirror.members {
-            let Some(volume) = member.volume.and_then(|id| self.volumes.get(&id)) else { continue };
+            let Some(volume) = member.volume.and_then(|id| self.volumes.table.get(&id)) else { continue };
             let (wipe_freed, sector_size) = (self.wipes_freed(volume.id()), volume.properties.sector_size);
             let (qos, encrypted) = (self.qos_of(volume.id()), self.demands_encryption(volume.id()));
             member.settings = VolumeSettings { wipe_freed, qos, sector_size, encrypted };

@@ -53,18 +53,18 @@ impl ClusterState {
     }
 
     fn all_reserves(&self) -> impl Iterator<Item = (&VolumeId, Reserve)> {
-        self.census.reserved.iter().filter_map(|id| Some((id, self.reserve_of(*id)?)))
+        self.volumes.census.reserved.iter().filter_map(|id| Some((id, self.reserve_of(*id)?)))
     }
 
     pub(in crate::state) fn reservations_since(&self, revision: Revision) -> Option<Reservations> {
-        let reserves = &self.reserves;
-        let tops = self.census.reserved.iter().map(|volume| (*volume, self.backing(*volume).top));
+        let reserves = &self.volumes.reserves;
+        let tops = self.volumes.census.reserved.iter().map(|volume| (*volume, self.backing(*volume).top));
         (reserves.modified > revision)
             .then(|| Reservations { chunks: reserves.chunks.clone(), volumes: tops.collect() })
     }
 
     pub(in crate::state) fn provision_of(&self, volume: VolumeId) -> Provision {
-        match self.census.reserved.contains(&volume) {
+        match self.volumes.census.reserved.contains(&volume) {
             true if self.is_eager(volume) => Provision::Eager,
             true => Provision::Lazy,
             false => Provision::Thin,
@@ -92,7 +92,7 @@ impl ClusterState {
     /// Whether one more volume can have its space reserved.
     pub(in crate::state) fn check_reserve(&self, size: u64) -> Result<(), ControlError> {
         check_bytes(size)?;
-        if self.census.reserved.len() >= RESERVED_VOLUMES_MAX {
+        if self.volumes.census.reserved.len() >= RESERVED_VOLUMES_MAX {
             let most = format!("at most {RESERVED_VOLUMES_MAX} volumes of a cluster can have reserved space");
             return Err(limit(format!("{most}; use a thin volume")));
         }
@@ -133,7 +133,7 @@ impl ClusterState {
             (true, true) | (false, false) => {}
         }
         self.set_eager(id, provision == Provision::Eager);
-        Ok(ControlReply::Volume(self.volume_info(&self.volumes[&id])))
+        Ok(ControlReply::Volume(self.volume_info(&self.volumes.table[&id])))
     }
 
     /// The size of a volume, or the layer that takes its writes, is another one.
@@ -147,7 +147,7 @@ impl ClusterState {
 
     /// The view in which what is reserved changed last.
     pub(crate) fn reserves_modified(&self) -> Revision {
-        self.reserves.modified
+        self.volumes.reserves.modified
     }
 
     pub(in crate::state) fn unreserve(&mut self, volume: VolumeId) {
@@ -157,45 +157,46 @@ impl ClusterState {
 
     fn set_reserve(&mut self, volume: VolumeId, otherwise: Option<OtherwiseIs>) {
         if let Some(before) = self.backing_mut(volume).reserve.take() {
-            self.census.reserved.remove(&volume);
-            self.reserves.modified = self.touch_view();
+            self.volumes.census.reserved.remove(&volume);
+            self.volumes.reserves.modified = self.touch_view();
             for (pg, count) in self.chunks_by_pg(self.backing(volume), before.chunks) {
-                let reserved = self.reserves.chunks.get_mut(&pg).expect("V1");
+                let reserved = self.volumes.reserves.chunks.get_mut(&pg).expect("V1");
                 *reserved -= count;
                 if *reserved == 0 {
-                    self.reserves.chunks.remove(&pg);
+                    self.volumes.reserves.chunks.remove(&pg);
                 }
             }
         }
         let Some(otherwise) = otherwise else { return };
         let since = self.touch_view();
-        let chunks = chunks_of(self.volumes[&volume].size);
+        let chunks = chunks_of(self.volumes.table[&volume].size);
         for (pg, count) in self.chunks_by_pg(self.backing(volume), chunks) {
-            *self.reserves.chunks.entry(pg).or_default() += count;
+            *self.volumes.reserves.chunks.entry(pg).or_default() += count;
         }
-        self.reserves.modified = since;
-        self.census.reserved.insert(volume);
+        self.volumes.reserves.modified = since;
+        self.volumes.census.reserved.insert(volume);
         self.backing_mut(volume).reserve = Some(Reserve { chunks, asked: Some((since, otherwise)) });
     }
 
     /// V1, after PGs have split. Both halves have the same members, so no OSD keeps more or less than before.
     pub(in crate::state) fn recount_reserves(&mut self, pool: PoolId) {
-        let mut chunks = self.reserves.chunks.clone();
+        let mut chunks = self.volumes.reserves.chunks.clone();
         chunks.retain(|pg, _| pg.pool != pool);
         for (id, reserve) in self.all_reserves().filter(|(id, _)| self.backing(**id).pool == pool) {
             for (pg, count) in self.chunks_by_pg(self.backing(*id), reserve.chunks) {
                 *chunks.entry(pg).or_default() += count;
             }
         }
-        if chunks != self.reserves.chunks {
-            self.reserves.chunks = chunks;
-            self.reserves.modified = self.touch_view();
+        if chunks != self.volumes.reserves.chunks {
+            self.volumes.reserves.chunks = chunks;
+            self.volumes.reserves.modified = self.touch_view();
         }
     }
 
     fn chunks_by_pg(&self, backing: &Backing, chunks: u32) -> BTreeMap<PgId, u64> {
         let (pool, key) = (backing.pool, backing.placement_key);
-        let pg_count = self.pools.get(&pool).expect("a pool with volumes is not deleted").value.info.pg_count;
+        let pg_count =
+            self.placement.pools().get(&pool).expect("a pool with volumes is not deleted").value.info.pg_count;
         let mut counts = vec![0u64; pg_count as usize];
         (0..chunks).for_each(|index| counts[place_chunk(key, ChunkIndex(index), pg_count) as usize] += 1);
         let by_pg = (0..).zip(counts).filter(|(_, count)| *count > 0);
@@ -207,7 +208,7 @@ impl ClusterState {
         self.all_reserves().filter_map(|(id, reserve)| {
             let (since, _) = reserve.asked?;
             let pool = self.backing(*id).pool;
-            let members = self.pgs.of_pool(pool).flat_map(|config| &config.members);
+            let members = self.placement.pgs().of_pool(pool).flat_map(|config| &config.members);
             let up = members.copied().filter(|osd| self.is_up(*osd));
             Some((*id, since, up.collect()))
         })
@@ -240,7 +241,7 @@ impl ClusterState {
     /// What making a volume takes; nothing of a pool that isn't there.
     pub(crate) fn demand_of_new(&self, pool: Option<&Name>, size: u64) -> Demand {
         let Ok(pool) = self.pool_for_volume(pool) else { return Demand::new() };
-        let pgs: Vec<_> = self.pgs.of_pool(pool).collect();
+        let pgs: Vec<_> = self.placement.pgs().of_pool(pool).collect();
         // Where its chunks will be isn't known before it has an id. They spread evenly, the more there are the better.
         let chunks = u64::from(chunks_of(size.min(RESERVED_BYTES_MAX)));
         let each = chunks.div_ceil(pgs.len().max(1) as u64);
@@ -268,7 +269,7 @@ impl ClusterState {
     fn demand(&self, backing: &Backing, chunks: u32) -> Demand {
         let mut demand = Demand::new();
         for (pg, count) in self.chunks_by_pg(backing, chunks) {
-            for osd in &self.pgs[&pg].value.members {
+            for osd in &self.placement.pgs()[&pg].value.members {
                 *demand.entry(*osd).or_default() += self.blocks_for(pg.pool, count);
             }
         }
@@ -278,7 +279,7 @@ impl ClusterState {
     /// The top layer and the size of a volume that has its space reserved.
     pub(crate) fn reserved_top(&self, name: &Name) -> Option<(LayerId, u64)> {
         let volume = self.volume(name).ok()?;
-        self.census.reserved.contains(&volume.id()).then_some((self.backing_of(volume).top, volume.size))
+        self.volumes.census.reserved.contains(&volume.id()).then_some((self.backing_of(volume).top, volume.size))
     }
 
     pub(crate) fn snapshot_size(&self, volume: &Name, snapshot: &Name) -> Option<u64> {
@@ -292,20 +293,20 @@ impl ClusterState {
     pub(in crate::state) fn pool_set(&mut self, name: &Name, over_commit: Option<OverCommit>) -> Outcome {
         let pool = self.pool_for_volume(Some(name))?;
         check_over_commit(over_commit)?;
-        self.pool_mut(pool).over_commit = over_commit;
+        self.set_over_commit(pool, over_commit);
         self.done()
     }
 
     /// Whether volumes of so many bytes more may be promised.
     pub(in crate::state) fn check_promise(&self, pool: PoolId, more: u64) -> Result<(), ControlError> {
-        let Some(over_commit) = self.pools[&pool].value.over_commit else { return Ok(()) };
+        let Some(over_commit) = self.placement.pool(pool).over_commit else { return Ok(()) };
         let space = self.pool_space(pool, SpaceUse::default(), self.promised_bytes(pool));
         let most = self.usable_bytes(pool, over_commit.of(space.capacity));
         let promised = self.usable_bytes(pool, space.provisioned);
         if promised.saturating_add(more) <= most {
             return Ok(());
         }
-        let name = &self.pools[&pool].value.info.name;
+        let name = &self.placement.pool(pool).info.name;
         let ratio = f64::from(over_commit.0) / 100.0;
         let in_bin = match self.usable_bytes(pool, space.in_bin) {
             0 => String::new(),
@@ -319,21 +320,21 @@ impl ClusterState {
 
     /// Over all members.
     pub(super) fn reserved_blocks_of(&self, backing: &Backing) -> u64 {
-        let replicas = u64::from(self.pools[&backing.pool].value.info.replicas);
+        let replicas = u64::from(self.placement.pool(backing.pool).info.replicas);
         backing.reserve.map_or(0, |reserve| self.blocks_for(backing.pool, reserve.chunks.into()) * replicas)
     }
 
     pub(in crate::state) fn assert_reserves(&self) {
         let mut chunks: BTreeMap<PgId, u64> = BTreeMap::new();
         for (id, reserve) in self.all_reserves() {
-            let volume = self.volumes.get(id).expect("V2: a volume with a reservation exists");
+            let volume = self.volumes.table.get(id).expect("V2: a volume with a reservation exists");
             assert!(!self.backing_of(volume).floor.closed, "V2: {} has nothing reserved", volume.name);
             assert!(reserve.chunks == chunks_of(volume.size), "all of {} is reserved", volume.name);
             for (pg, count) in self.chunks_by_pg(self.backing_of(volume), reserve.chunks) {
                 *chunks.entry(pg).or_default() += count;
             }
         }
-        assert!(chunks == self.reserves.chunks, "V1: what is reserved of PGs");
+        assert!(chunks == self.volumes.reserves.chunks, "V1: what is reserved of PGs");
     }
 }
 

@@ -56,11 +56,11 @@ impl VolumeUsage {
 impl ClusterState {
     fn is_promised(&self, backing: &Backing) -> bool {
         let is_used = backing.has_volume() || backing.replaces().is_some();
-        is_used && !backing.floor.closed && !self.census.expendable.contains(&backing.id)
+        is_used && !backing.floor.closed && !self.volumes.census.expendable.contains(&backing.id)
     }
 
     pub(in crate::state) fn is_kept(&self, backing: &Backing) -> bool {
-        !backing.has_volume() && backing.replaces().is_none() && !self.sources.contains_key(&backing.id)
+        !backing.has_volume() && backing.replaces().is_none() && !self.volumes.sources.contains_key(&backing.id)
     }
 
     /// `blocks` has the blocks of each layer on all OSDs together.
@@ -98,19 +98,21 @@ impl ClusterState {
 
     /// The sum of the sizes of a pool's volumes. It visits every volume.
     pub(super) fn promised_bytes(&self, pool: PoolId) -> u64 {
-        let promised = self.volumes.iter().filter(|(backing, ..)| backing.pool == pool && self.is_promised(backing));
+        let promised =
+            self.volumes.table.iter().filter(|(backing, ..)| backing.pool == pool && self.is_promised(backing));
         promised.map(|(_, description, _)| description.size).fold(0, u64::saturating_add)
     }
 
     pub(crate) fn pool_space(&self, pool: PoolId, used: SpaceUse, promised_bytes: u64) -> PoolSpace {
-        let members = self.pgs.of_pool(pool).flat_map(|config| &config.members);
+        let members = self.placement.pgs().of_pool(pool).flat_map(|config| &config.members);
         let osds: BTreeSet<&OsdId> = members.collect();
-        let capacity = osds.iter().map(|osd| self.osds[osd].value.info.capacity).fold(0u64, u64::saturating_add);
+        let capacity =
+            osds.iter().map(|osd| self.placement.osds()[osd].value.info.capacity).fold(0u64, u64::saturating_add);
         PoolSpace {
             used,
             provisioned: self.raw_bytes(pool, promised_bytes),
             capacity: self.stretched_capacity(pool).unwrap_or(capacity),
-            over_commit: self.pools[&pool].value.over_commit,
+            over_commit: self.placement.pool(pool).over_commit,
             retention: self.retention_of(pool),
             in_bin: self.raw_bytes(pool, self.bin_bytes_of(pool)),
         }
@@ -135,7 +137,7 @@ impl ClusterState {
         }
         let space = |(pool, used)| (pool, self.pool_space(pool, used, self.promised_bytes(pool)));
         report.pools = pools.into_iter().map(space).collect();
-        let orphans = blocks.iter().filter(|(layer, _)| !self.layers.contains_key(layer));
+        let orphans = blocks.iter().filter(|(layer, _)| !self.volumes.layers.contains_key(layer));
         report.orphaned = bytes(orphans.map(|(_, blocks)| *blocks).fold(0, u64::wrapping_add));
         Ok(report)
     }
@@ -145,24 +147,24 @@ impl ClusterState {
     }
 
     pub(crate) fn volume_of_layer(&self, layer: LayerId) -> Option<VolumeId> {
-        Some(self.layers.get(&layer)?.volume)
+        Some(self.volumes.layers.get(&layer)?.volume)
     }
 
     /// See [`VolumeTable::pop_changed`](crate::state::volumes::volume_table::VolumeTable::pop_changed).
     pub(crate) fn pop_changed_volume(&mut self) -> Option<VolumeId> {
-        self.volumes.pop_changed()
+        self.volumes.table.pop_changed()
     }
 
     pub(crate) fn stop_listing_changed_volumes(&mut self) {
-        self.volumes.stop_listing_changes();
+        self.volumes.table.stop_listing_changes();
     }
 
     /// A reservation depends on its pool's replicas. If a pool has changed after `seen`, this lists the reserved volumes
     /// as changed, and advances `seen`.
     pub(crate) fn note_changed_pools(&mut self, seen: &mut Revision) {
-        let modified = self.pools.values().map(|pool| pool.modified).max().unwrap_or_default();
+        let modified = self.placement.pools().values().map(|pool| pool.modified).max().unwrap_or_default();
         if modified > std::mem::replace(seen, modified) {
-            self.census.reserved.iter().for_each(|volume| self.volumes.note(*volume));
+            self.volumes.census.reserved.iter().for_each(|volume| self.volumes.table.note(*volume));
         }
     }
 }

@@ -8,12 +8,12 @@ use ashlar_types::job::{JobInfo, JobState};
 
 impl ClusterState {
     pub(in crate::state) fn job_reply(&self, job: JobId) -> Outcome {
-        let job = self.jobs.get(job).ok_or_else(|| not_found("job", job))?;
+        let job = self.volumes.jobs.get(job).ok_or_else(|| not_found("job", job))?;
         Ok(ControlReply::Job(Box::new(self.job_info(job))))
     }
 
     pub(in crate::state) fn job_list(&self) -> Outcome {
-        let mut jobs: Vec<JobInfo> = self.jobs.all.values().map(|job| self.job_info(job)).collect();
+        let mut jobs: Vec<JobInfo> = self.volumes.jobs.all.values().map(|job| self.job_info(job)).collect();
         jobs.sort_by_key(|job| job.id);
         Ok(ControlReply::Jobs(jobs))
     }

@@ -10,7 +10,7 @@ use ashlar_types::{AttachmentId, BootId, Generation, JobId, LayerId, SessionId, 
 impl ClusterState {
     /// The jobs that a gateway may take, each with the session of the worker that it would replace.
     pub(crate) fn jobs_to_take(&self) -> impl Iterator<Item = (JobId, Option<SessionId>)> + '_ {
-        let open = self.jobs.all.values().filter(|job| self.is_open(job));
+        let open = self.volumes.jobs.all.values().filter(|job| self.is_open(job));
         open.map(|job| (job.id, job.worker.as_ref().map(|worker| worker.session)))
     }
 
@@ -33,14 +33,14 @@ impl ClusterState {
     ) -> Outcome {
         check_text("the gateway's name", &gateway, false)?;
         if let Some((attachment, session)) = self.shrink_for(job, &gateway, boot) {
-            let record = self.jobs.get_mut(job).expect("it was just found");
+            let record = self.volumes.jobs.get_mut(job).expect("it was just found");
             if record.worker.is_some() {
                 return Ok(ControlReply::JobTaken(None));
             }
             record.worker = Some(Worker { attachment, session, gateway, boot, active: true });
             return Ok(ControlReply::JobTaken(Some((job, session))));
         }
-        let Some(record) = self.jobs.get(job).filter(|job| self.is_open(job)) else {
+        let Some(record) = self.volumes.jobs.get(job).filter(|job| self.is_open(job)) else {
             return Ok(ControlReply::JobTaken(None));
         };
         if record.worker.as_ref().map(|worker| worker.session) != replaces {
@@ -54,14 +54,14 @@ impl ClusterState {
         self.next.attachment += 1;
         self.next.session += 1;
         let active = self.backing(volume).barrier.is_none();
-        let record = self.jobs.get_mut(job).expect("looked up above");
+        let record = self.volumes.jobs.get_mut(job).expect("looked up above");
         record.worker = Some(Worker { attachment, session, gateway, boot, active });
         Ok(ControlReply::JobTaken(Some((job, session))))
     }
 
     /// The job stays; its worker is fenced.
     pub(in crate::state) fn end_worker(&mut self, volume: VolumeId) {
-        let Some(job) = self.jobs.of_mut(volume) else { return };
+        let Some(job) = self.volumes.jobs.of_mut(volume) else { return };
         job.filled_before += std::mem::take(&mut job.filled);
         job.trouble = None;
         let is_shrink = job.is_shrink();
@@ -74,7 +74,7 @@ impl ClusterState {
     }
 
     fn working(&self, job: JobId, session: SessionId) -> Result<(&JobRecord, &Worker), ControlError> {
-        let found = self.jobs.get(job).and_then(|job| Some((job, job.worker.as_ref()?)));
+        let found = self.volumes.jobs.get(job).and_then(|job| Some((job, job.worker.as_ref()?)));
         found
             .filter(|(_, worker)| worker.session == session)
             .ok_or_else(|| not_found("worker", format!("{session} of {job}")))
@@ -88,7 +88,7 @@ impl ClusterState {
         let backing = self.backing(job.volume);
         if job.is_shrink() {
             // The worker gets no grant of its own. It opens its gateway's attachment, as any client does.
-            let volume = &self.volumes[&job.volume];
+            let volume = &self.volumes.table[&job.volume];
             let attachment = volume.attachments.get(&worker.attachment).expect("H1");
             let grant = self.grant(volume, attachment);
             return Ok(ControlReply::JobWork(Box::new(JobWork { job: self.job_info(job), grant })));
@@ -160,7 +160,7 @@ impl ClusterState {
         if let Some(trouble) = &trouble {
             check_text("the job's error message", trouble, false)?;
         }
-        let record = self.jobs.get_mut(job).expect("looked up above");
+        let record = self.volumes.jobs.get_mut(job).expect("looked up above");
         record.position = record.position.max(position.min(record.total));
         record.filled = filled;
         record.trouble = trouble;
@@ -173,7 +173,7 @@ impl ClusterState {
                 "{job} shrinks a volume, and must finish by reporting the result of the shrink"
             )));
         }
-        let record = self.jobs.get_mut(job).expect("looked up above");
+        let record = self.volumes.jobs.get_mut(job).expect("looked up above");
         record.position = record.total;
         let volume = record.volume;
         match self.backing(volume).replaces() {

@@ -32,19 +32,19 @@ pub struct MergeReview {
 impl ClusterState {
     pub(in crate::state) fn merges_review(&mut self, review: MergeReview) -> Outcome {
         self.touch_view();
-        self.reviewed.allowed.extend(review.resumed);
-        self.reviewed.stalled = review.stalled;
+        self.volumes.reviewed.allowed.extend(review.resumed);
+        self.volumes.reviewed.stalled = review.stalled;
         let mut room = self.room_for_merges();
         for (volume, layers) in review.volumes {
             let pairs = self.mergeable(volume, |from, _| layers.contains(&from));
             for (from, into) in pairs.into_iter().take(room) {
                 let id = self.begin_merge(volume, from, into);
-                self.reviewed.allowed.insert(id);
+                self.volumes.reviewed.allowed.insert(id);
                 room -= 1;
             }
             // Planning postpones it again if its pool is still degraded and layers are left.
-            if self.reviewed.postponed.remove(&volume) {
-                self.merges.waiting.insert(volume);
+            if self.volumes.reviewed.postponed.remove(&volume) {
+                self.volumes.merges.waiting.insert(volume);
             }
         }
         self.plan_merges();
@@ -52,13 +52,14 @@ impl ClusterState {
     }
 
     pub(super) fn forget_ended_reviews(&mut self) {
-        self.reviewed.allowed.retain(|id| self.merges.pending.contains_key(id));
-        self.reviewed.stalled.retain(|id| self.merges.pending.contains_key(id));
+        self.volumes.reviewed.allowed.retain(|id| self.volumes.merges.pending.contains_key(id));
+        self.volumes.reviewed.stalled.retain(|id| self.volumes.merges.pending.contains_key(id));
     }
 
     /// Whether the leader chooses the pool's merges, because a member is down, catching up or moving.
     pub(crate) fn needs_review(&self, pool: PoolId) -> bool {
-        self.rules().reviews_merges() && self.pgs.impaired_of_pool(pool).any(|pg| pg.in_sync.len() < pg.members.len())
+        self.rules().reviews_merges()
+            && self.placement.pgs().impaired_of_pool(pool).any(|pg| pg.in_sync.len() < pg.members.len())
     }
 
     /// The pending merges that do not run in the degraded PGs which their pool has.
@@ -66,26 +67,27 @@ impl ClusterState {
         let mut pools = BTreeMap::new();
         self.pending_merges().filter(move |merge| {
             let mut is_degraded = |pool| *pools.entry(pool).or_insert_with(|| self.needs_review(pool));
-            !self.reviewed.allowed.contains(&merge.id) && merge.pgs.first().is_some_and(|pg| is_degraded(pg.pool))
+            !self.volumes.reviewed.allowed.contains(&merge.id)
+                && merge.pgs.first().is_some_and(|pg| is_degraded(pg.pool))
         })
     }
 
     pub(crate) fn pending_merges(&self) -> impl Iterator<Item = &Merge> {
-        self.merges.pending.values()
+        self.volumes.merges.pending.values()
     }
 
     pub(crate) fn stalled_merges(&self) -> &BTreeSet<u64> {
-        &self.reviewed.stalled
+        &self.volumes.reviewed.stalled
     }
 
     /// Whether volumes wait although there is room, which a pause has made.
     pub(crate) fn has_merges_to_plan(&self) -> bool {
-        !self.merges.waiting.is_empty() && self.room_for_merges() > 0
+        !self.volumes.merges.waiting.is_empty() && self.room_for_merges() > 0
     }
 
     /// The postponed volumes with their pools, from the one after `last` and around to that one.
     pub(crate) fn postponed_after(&self, last: VolumeId) -> impl Iterator<Item = (VolumeId, PoolId)> {
-        let postponed = &self.reviewed.postponed;
+        let postponed = &self.volumes.reviewed.postponed;
         let ids = postponed.range((Bound::Excluded(last), Bound::Unbounded)).chain(postponed.range(..=last));
         ids.filter_map(|id| Some((*id, self.backings().get(id)?.pool)))
     }
@@ -98,8 +100,8 @@ impl ClusterState {
 
     pub(in crate::state) fn merges_in_view(&self) -> Vec<Merge> {
         let flagged = |merge: &Merge| Merge {
-            runs_degraded: self.reviewed.allowed.contains(&merge.id),
-            is_stalled: self.reviewed.stalled.contains(&merge.id),
+            runs_degraded: self.volumes.reviewed.allowed.contains(&merge.id),
+            is_stalled: self.volumes.reviewed.stalled.contains(&merge.id),
             ..merge.clone()
         };
         self.pending_merges().map(flagged).collect()

@@ -1,8 +1,9 @@
 //! Who is in sync after a restore. The backup's word counts for a PG of which no disk has heard a later epoch. Otherwise members may have
 //! fallen behind or been exchanged, and only the versions of the chunks tell who has every acknowledged write.
 
-use super::{Finding, RestoreError, positions};
-use crate::state::{ClusterState, Revised};
+mod positions;
+
+use crate::state::{ClusterState, Finding, RestoreError, Revised};
 use ashlar_types::layout::Turnover;
 use ashlar_types::split::parent_of;
 use ashlar_types::survey::{PgSurvey, Survey};
@@ -18,18 +19,18 @@ type Copy<'a> = (OsdId, &'a PgSurvey);
 
 impl ClusterState {
     /// `unread`: so many OSDs may have more than is known of them. The backup is not believed about the `outdated` ones.
-    pub(super) fn restore_pgs(
+    pub(in crate::state) fn restore_pgs(
         &mut self,
         surveys: &[Survey],
         unread: usize,
         outdated: &BTreeSet<OsdId>,
     ) -> Result<Vec<Finding>, RestoreError> {
         // These members may have missed writes since the backup.
-        self.complete.clear();
+        self.placement.complete.clear();
         let split = self.restore_splits(surveys);
         let mut all = self.copies_by_pg(surveys);
         let (modified, mut findings) = (self.touch_view(), Vec::new());
-        for before in self.pgs.values().map(|pg| pg.value.clone()).collect::<Vec<_>>() {
+        for before in self.placement.pgs.values().map(|pg| pg.value.clone()).collect::<Vec<_>>() {
             let (pg, copies) = (before.pg, all.remove(&before.pg).unwrap_or_default());
             let promised = copies.iter().map(|(_, copy)| copy.promised).fold(before.epoch, Epoch::max);
             let epoch = Epoch(promised.0.saturating_add(EPOCHS_SKIPPED)).min(Epoch::MAX);
@@ -41,7 +42,7 @@ impl ClusterState {
                 let (mut holders, is_complete) = self.holders(pg, copies.clone(), quorum, &merged);
                 findings.extend((!is_complete).then_some(Finding::Incomplete(pg)));
                 findings.extend(self.restore_positions(pg, &copies, &mut holders)?);
-                let replicas = usize::from(self.pools[&pg.pool].value.info.replicas);
+                let replicas = usize::from(self.placement.pools[&pg.pool].value.info.replicas);
                 holders.truncate(replicas);
                 holders.sort_by_key(|osd| before.members.iter().position(|member| member == osd));
                 let others = before.members.iter().filter(|osd| !holders.contains(osd));
@@ -53,7 +54,7 @@ impl ClusterState {
                 // They may have left and come back meanwhile, so they begin with nothing (T2).
                 let value =
                     Turnover { since: config.joining().map(|osd| (osd, epoch)).collect(), ..Turnover::default() };
-                self.places.turnovers.insert(pg, Revised { modified, value });
+                self.placement.places.turnovers.insert(pg, Revised { modified, value });
             } else if copies.iter().filter(|(osd, _)| before.is_in_sync(*osd)).count() >= self.in_sync_min(pg.pool) {
                 // One that was not surveyed may have gone on alone, and must not contradict the others later.
                 config.in_sync.retain(|member| copies.iter().any(|(osd, _)| osd == member));
@@ -61,7 +62,7 @@ impl ClusterState {
             self.trim_coding(pg, &config.members);
             let unsurveyed: Vec<_> = config.joining().filter(|osd| copies.iter().all(|(of, _)| of != osd)).collect();
             let behind = self.behind_merges(&config, &copies);
-            self.pgs.insert(pg, Revised { modified, value: config });
+            self.placement.pgs.insert(pg, Revised { modified, value: config });
             for osd in unsurveyed.into_iter().chain(behind) {
                 // Writes that only this member has are given up, and catching up would not take them back (R8).
                 self.note_members(pg, self.leaving(pg), Some(osd), modified);
@@ -72,18 +73,19 @@ impl ClusterState {
 
     /// R16: OSDs that lack a write which another member has committed, although no epoch has ended since the backup
     /// had them in sync.
-    pub(super) fn behind_other_members(&self, surveys: &[Survey]) -> BTreeSet<OsdId> {
+    pub(in crate::state) fn behind_other_members(&self, surveys: &[Survey]) -> BTreeSet<OsdId> {
         let mut behind = BTreeSet::new();
         for (pg, mut copies) in self.copies_by_pg(surveys) {
-            let Some(config) = self.pgs.get(&pg).map(|config| &config.value) else { continue };
+            let Some(config) = self.placement.pgs.get(&pg).map(|config| &config.value) else { continue };
             if copies.iter().any(|(_, copy)| copy.promised > config.epoch) {
                 continue;
             }
-            let since = |osd| self.places.turnovers.get(&pg).and_then(|turnover| turnover.value.since.get(&osd));
+            let since =
+                |osd| self.placement.places.turnovers.get(&pg).and_then(|turnover| turnover.value.since.get(&osd));
             copies.retain(|(osd, copy)| config.is_member(*osd) && since(*osd).is_none_or(|e| *e <= copy.promised));
             // A chunk of a frozen layer may be missing because it was merged, and then its member is ahead.
             let is_top = |chunk: ChunkId| {
-                let backing = self.backing(self.layers[&chunk.layer].volume);
+                let backing = self.backing(self.volumes.layers()[&chunk.layer].volume);
                 let is_unchanged = |fences: &Fences| {
                     !fences.retired.contains(chunk.layer)
                         && fences.floors.get(&backing.id).is_none_or(|f| f.stack_revision <= backing.stack_revision)
@@ -126,14 +128,19 @@ impl ClusterState {
     /// Grows pools as far as any disk has. Returns both halves of each split.
     fn restore_splits(&mut self, surveys: &[Survey]) -> BTreeSet<PgId> {
         let seen: BTreeSet<PgId> = surveys.iter().flat_map(|survey| survey.pgs.keys().copied()).collect();
-        let last: BTreeMap<PoolId, u32> =
-            seen.iter().filter(|pg| self.pools.contains_key(&pg.pool)).map(|pg| (pg.pool, pg.index)).collect();
+        let last: BTreeMap<PoolId, u32> = seen
+            .iter()
+            .filter(|pg| self.placement.pools.contains_key(&pg.pool))
+            .map(|pg| (pg.pool, pg.index))
+            .collect();
         let mut halves = BTreeSet::new();
         for (pool, last) in last {
             for child in (self.pg_count(pool)..=last).map(|index| PgId { pool, index }) {
                 // X1: a disk that was not surveyed carries it out too, and must not have promised its epoch.
                 let copies = surveys.iter().filter_map(|survey| survey.pgs.get(&parent_of(child)));
-                let known = copies.map(|copy| copy.promised).fold(self.pgs[&parent_of(child)].value.epoch, Epoch::max);
+                let known = copies
+                    .map(|copy| copy.promised)
+                    .fold(self.placement.pgs[&parent_of(child)].value.epoch, Epoch::max);
                 self.split_again(child, Epoch(known.0.saturating_add(EPOCHS_SKIPPED).min(Epoch::MAX.0 - 2)));
                 halves.extend([parent_of(child), child]);
             }
@@ -203,8 +210,8 @@ impl ClusterState {
 
     /// `None`: of a layer that the backup does not know.
     fn pg_of(&self, chunk: ChunkId) -> Option<PgId> {
-        let backing = self.backing(self.layers.get(&chunk.layer)?.volume);
-        let pg_count = self.pools[&backing.pool].value.info.pg_count;
+        let backing = self.backing(self.volumes.layers().get(&chunk.layer)?.volume);
+        let pg_count = self.placement.pools[&backing.pool].value.info.pg_count;
         Some(PgId { pool: backing.pool, index: place_chunk(backing.placement_key, chunk.index, pg_count) })
     }
 }

@@ -1,7 +1,7 @@
 //! Finds the chunks that a merge has dropped at some members and not at others. A member that lacks one is ahead.
 
-use super::PoolFences;
 use crate::state::ClusterState;
+use crate::state::restore::PoolFences;
 use ashlar_types::survey::{PgSurvey, Survey};
 use ashlar_types::view::PgConfig;
 use ashlar_types::{ChunkId, ChunkIndex, LayerId, OsdId, Version, VolumeId};
@@ -11,20 +11,20 @@ use std::collections::{BTreeMap, BTreeSet};
 type Newest = BTreeMap<(Option<VolumeId>, ChunkIndex, LayerId), Version>;
 
 /// The lower and the upper layer of each merge that is undecided on some disk.
-pub(super) fn begun_merges(surveys: &[Survey]) -> BTreeMap<LayerId, LayerId> {
+pub(in crate::state) fn begun_merges(surveys: &[Survey]) -> BTreeMap<LayerId, LayerId> {
     let merging = surveys.iter().flat_map(|survey| survey.pgs.values()).flat_map(|copy| &copy.merging);
     merging.map(|(lower, (upper, _))| (lower.layer, upper.layer)).collect()
 }
 
 impl ClusterState {
     /// The volumes with a snapshot that was deleted after the backup, and whose layer is partly merged.
-    pub(super) fn volumes_with_emptied_snapshots(
+    pub(in crate::state) fn volumes_with_emptied_snapshots(
         &self,
         begun: &BTreeMap<LayerId, LayerId>,
         fences: &PoolFences,
     ) -> BTreeSet<VolumeId> {
         let has_snapshot = |layer: &LayerId| {
-            let volume = self.volumes.get(&self.layers.get(layer)?.volume)?;
+            let volume = self.volumes.table.get(&self.volumes.layers.get(layer)?.volume)?;
             let backing = self.backing_of(volume);
             let is_live = !backing.floor.closed && !fences.get(&backing.pool)?.retired.contains(*layer);
             (is_live && volume.snapshots.values().any(|snapshot| snapshot.layer == *layer)).then_some(volume.id())
@@ -33,7 +33,11 @@ impl ClusterState {
     }
 
     /// `is_complete`: every disk was surveyed and is current, so an in-sync member is among those with the newest promise.
-    pub(super) fn merged_chunks(&self, copies: &[(OsdId, &PgSurvey)], is_complete: bool) -> BTreeSet<ChunkId> {
+    pub(in crate::state) fn merged_chunks(
+        &self,
+        copies: &[(OsdId, &PgSurvey)],
+        is_complete: bool,
+    ) -> BTreeSet<ChunkId> {
         let copies = || copies.iter().map(|(_, copy)| *copy);
         // A later epoch may have rolled the merge back.
         let is_committed = |(upper, merge): &(ChunkId, Version)| {
@@ -66,7 +70,7 @@ impl ClusterState {
 
     /// The members that hold a chunk which the in-sync members have merged without them. The restored metadata may not
     /// know of that merge, and a join would take the chunk for a write that the others have lost (R16).
-    pub(super) fn behind_merges(&self, config: &PgConfig, copies: &[(OsdId, &PgSurvey)]) -> Vec<OsdId> {
+    pub(in crate::state) fn behind_merges(&self, config: &PgConfig, copies: &[(OsdId, &PgSurvey)]) -> Vec<OsdId> {
         let (in_sync, joining): (Vec<_>, Vec<_>) = copies
             .iter()
             .copied()
@@ -102,6 +106,6 @@ impl ClusterState {
     }
 
     fn volume_of(&self, chunk: ChunkId) -> Option<VolumeId> {
-        self.layers.get(&chunk.layer).map(|layer| layer.volume)
+        self.volumes.layers.get(&chunk.layer).map(|layer| layer.volume)
     }
 }

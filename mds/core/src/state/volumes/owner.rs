@@ -4,7 +4,7 @@
 //! none of them can act on an outdated name, size or quota.
 //! W3: a records transaction writes no report. The API applies its own transactions to its cache without reading them back.
 
-use crate::state::volumes::volume::Volume;
+use super::volume::Volume;
 use crate::state::{ClusterState, limit, wrong_state};
 use ashlar_types::control::{ControlError, ControlRequest};
 use ashlar_types::owner::{
@@ -31,25 +31,25 @@ impl ClusterState {
     /// Marks a volume for a report at the end of the command, if it has an owner.
     pub(in crate::state) fn touch_owned(&mut self, volume: VolumeId) {
         if let Some(id) = self.describe(self.backing(volume)).owner.as_ref().map(|owner| owner.id.clone()) {
-            self.touched.0.insert(id, volume);
+            self.volumes.touched.0.insert(id, volume);
         }
     }
 
     /// Takes a volume from its tenant, to whom it counts as deleted. Its API id is then free for another volume.
     pub(in crate::state) fn disown(&mut self, volume: VolumeId) {
         if let Some(owner) = self.volume_mut(volume).owner.take() {
-            self.touched.0.remove(&owner.id);
+            self.volumes.touched.0.remove(&owner.id);
             self.report_to_api(owner.id, Event::VolumeDeleted);
         }
     }
 
     /// Writes the reports of the current command (W2).
     pub(in crate::state) fn report_touched(&mut self) {
-        for (id, volume) in std::mem::take(&mut self.touched.0) {
+        for (id, volume) in std::mem::take(&mut self.volumes.touched.0) {
             let event = match self.backings().get(&volume) {
                 None => Event::VolumeDeleted,
                 Some(backing) if !backing.has_volume() || backing.floor.closed => {
-                    self.volumes.description_mut(volume).owner = None;
+                    self.volumes.table.description_mut(volume).owner = None;
                     Event::VolumeDeleted
                 }
                 Some(_) => self.event_of(volume),
@@ -62,11 +62,11 @@ impl ClusterState {
         if self.is_in_bin(volume) {
             return Event::VolumeInBin;
         }
-        let volume = &self.volumes[&volume];
+        let volume = &self.volumes.table[&volume];
         let claimed = volume.snapshots.iter().filter_map(|(name, of)| Some((of.owner.clone()?, name.clone())));
         Event::VolumeChanged(VolumeFacts {
             name: volume.name.clone(),
-            pool: self.pools[&self.backing_of(volume).pool].value.info.name.clone(),
+            pool: self.placement.pool(self.backing_of(volume).pool).info.name.clone(),
             size: gibibytes(volume.size),
             snapshots: claimed.collect(),
         })
@@ -84,14 +84,14 @@ impl ClusterState {
         const { assert!(REPORTS.len() <= VOLUMES.len()) };
         let key = RecordKey::new(&format!("{REPORTS}{id}")).expect("the id is part of a valid key of this length");
         let report = Report { id, revision: Revision(self.applied), event };
-        self.records.put(report.revision, key, serde_json::to_vec(&report).expect("a report has a JSON form"));
+        self.access.put_record(report.revision, key, serde_json::to_vec(&report).expect("a report has a JSON form"));
     }
 
     /// Collects the claims of a transaction, before its command takes any name away.
     ///
     /// A new record without a command manages an existing volume or snapshot. That had no owner, so W2 has not protected what the API read
     /// about it. The transaction is refused if the record is outdated.
-    pub(super) fn check_claims(
+    pub(in crate::state) fn check_claims(
         &self,
         has_command: bool,
         put: &[(RecordKey, Vec<u8>)],
@@ -137,7 +137,11 @@ impl ClusterState {
 
     /// Refuses a tenant's deletion that would take other people's snapshots along, or whose records say that the volume is
     /// in the bin although the pool would not keep it. The API then chooses another way (`Removal::after`).
-    pub(super) fn check_tenant_deletion(&self, command: &ControlRequest, claims: &Claims) -> Result<(), ControlError> {
+    pub(in crate::state) fn check_tenant_deletion(
+        &self,
+        command: &ControlRequest,
+        claims: &Claims,
+    ) -> Result<(), ControlError> {
         use ControlRequest as R;
         let (R::VolumeDelete { name, .. } | R::VolumeToBin { name, .. }) = command else { return Ok(()) };
         let Ok(volume) = self.volume(name) else { return Ok(()) };
@@ -160,13 +164,13 @@ impl ClusterState {
     }
 
     /// Sets and clears owners after the transaction's command and records have been applied (W1, W3).
-    pub(super) fn apply_claims(&mut self, claims: Claims) {
-        self.touched.0.clear();
+    pub(in crate::state) fn apply_claims(&mut self, claims: Claims) {
+        self.volumes.touched.0.clear();
         for volume in claims.released {
             if self.backings().contains_key(&volume) {
-                self.volumes.description_mut(volume).owner = None;
+                self.volumes.table.description_mut(volume).owner = None;
             }
-            if let Some(record) = self.volumes.get_mut(&volume) {
+            if let Some(record) = self.volumes.table.get_mut(&volume) {
                 record.snapshots.values_mut().for_each(|snapshot| snapshot.owner = None);
             }
         }
@@ -184,7 +188,7 @@ impl ClusterState {
 
     /// Binds the records of 0.1.0 by name, and reports the volumes that operators have changed since.
     pub(in crate::state) fn adopt_owners(&mut self) {
-        let in_bin = self.volumes.values().filter(|volume| self.is_in_bin(volume.id()));
+        let in_bin = self.volumes.table.values().filter(|volume| self.is_in_bin(volume.id()));
         let mut in_bin: BTreeMap<Name, VolumeId> = in_bin.map(|volume| (volume.name.clone(), volume.id())).collect();
         let mut adopted = BTreeMap::new();
         for claim in self.stored_claims(VOLUMES, volume_claim) {
@@ -217,7 +221,7 @@ impl ClusterState {
 
     /// Returns the volume that a claim names, unless it is being deleted or has another owner.
     fn claimable(&self, claim: &VolumeClaim) -> Option<&Volume> {
-        let volume = self.volumes.by_stable_id(*self.volume_names.get(&claim.cluster_name)?);
+        let volume = self.volumes.table.by_stable_id(*self.volumes.names.get(&claim.cluster_name)?);
         (!self.backing_of(volume).floor.closed && volume.owner.as_ref().is_none_or(|owner| owner.id == claim.id))
             .then_some(volume)
     }
@@ -230,17 +234,17 @@ impl ClusterState {
 
     fn matches_claim(&self, volume: &Volume, claim: &VolumeClaim) -> bool {
         gibibytes(volume.size) == claim.size
-            && self.pools[&self.backing_of(volume).pool].value.info.name.as_str() == claim.pool
+            && self.placement.pool(self.backing_of(volume).pool).info.name.as_str() == claim.pool
     }
 
     fn bind_volume(&mut self, volume: VolumeId, claim: VolumeClaim) {
         let owner = Owner { id: claim.id, project: claim.project_id, name: claim.name };
-        self.volumes.get_mut(&volume).expect("the caller looked it up").owner = Some(Box::new(owner));
+        self.volumes.table.get_mut(&volume).expect("the caller looked it up").owner = Some(Box::new(owner));
     }
 
     /// Returns whether the volume has the snapshot.
     fn bind_snapshot(&mut self, volume: VolumeId, claim: &SnapshotClaim) -> bool {
-        let snapshots = &mut self.volumes.get_mut(&volume).expect("the caller looked it up").snapshots;
+        let snapshots = &mut self.volumes.table.get_mut(&volume).expect("the caller looked it up").snapshots;
         let Some(snapshot) = snapshots.get_mut(&claim.cluster_name) else { return false };
         snapshot.owner = Some(claim.id.clone());
         true

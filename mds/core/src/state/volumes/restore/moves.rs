@@ -2,8 +2,8 @@
 
 use super::branches::Tree;
 use super::stacks::Adopted;
-use super::{Finding, PoolFences};
 use crate::state::ClusterState;
+use crate::state::restore::{Finding, PoolFences};
 use crate::state::volumes::backing::{Backing, User};
 use crate::state::volumes::fencing::lineage::FORMERS_MAX;
 use crate::state::volumes::jobs::job::whole_blocks;
@@ -15,16 +15,16 @@ use ashlar_types::{LayerId, PoolId, SnapshotId, StackRevision, VolumeId};
 use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Default)]
-pub(super) struct Moves {
+pub(in crate::state) struct Moves {
     /// By the id that the backup knows.
     found: BTreeMap<VolumeId, Move>,
     /// The volumes that have moved to a place that the backup cannot describe.
-    pub(super) lost: BTreeSet<VolumeId>,
+    pub(in crate::state) lost: BTreeSet<VolumeId>,
     /// Non-persistent volumes whose unfinished move is undone. It has brought them nothing that lasts, and their former
     /// backings have their snapshots.
     pub(super) undone: BTreeSet<VolumeId>,
     /// Empty layers that stand in for those of lost snapshots, until the mirrors have let go of these.
-    pub(super) placeholders: BTreeSet<LayerId>,
+    pub(in crate::state) placeholders: BTreeSet<LayerId>,
 }
 
 struct Move {
@@ -58,7 +58,7 @@ impl Moves {
 }
 
 impl ClusterState {
-    pub(super) fn find_moves(&self, fences: &PoolFences) -> Moves {
+    pub(in crate::state) fn find_moves(&self, fences: &PoolFences) -> Moves {
         let mut newest = BTreeMap::new();
         for (pool, fences) in fences {
             for (id, floor) in fences.floors.iter().filter(|(_, floor)| !floor.closed) {
@@ -73,7 +73,7 @@ impl ClusterState {
             }
         }
         let mut moves = Moves::default();
-        for volume in self.volumes.values().filter(|volume| !self.backing_of(volume).floor.closed) {
+        for volume in self.volumes.table.values().filter(|volume| !self.backing_of(volume).floor.closed) {
             let Some((mut present, mut moved, revision)) = newest.remove(&volume.stable_id) else { continue };
             let hidden_base = moved.formers.first().filter(|it| it.volume == present.volume).map(|it| it.stack.clone());
             // The former backing has all that lasts only if it still has the base that the backup knows.
@@ -119,7 +119,7 @@ impl ClusterState {
             }
             let is_possible = match self.backings().get(&id) {
                 Some(known) => known.pool == pool && (id == volume.id() || known.replaces() == Some(volume.id())),
-                None => id.0 >= self.next.volume && self.pools.contains_key(&pool),
+                None => id.0 >= self.next.volume && self.placement.pools().contains_key(&pool),
             };
             let layers = self.live_layers(id, &stack, fences.get(&pool)?).filter(|_| is_possible)?;
             backings.push(FoundBacking { id, pool, placement_key, stack, layers });
@@ -150,10 +150,10 @@ impl ClusterState {
     }
 
     /// Creates the backings and links their layers. Like `adopt_stacks`, it starts no barrier.
-    pub(super) fn link_moves(&mut self, moves: &Moves, adopted: &mut BTreeMap<VolumeId, Adopted>) {
+    pub(in crate::state) fn link_moves(&mut self, moves: &Moves, adopted: &mut BTreeMap<VolumeId, Adopted>) {
         for (known, Move { backings, revision, base, snapshots, branches, tail, .. }) in &moves.found {
             adopted.remove(known);
-            let (name, size) = (self.volumes[known].name.clone(), self.volumes[known].size);
+            let (name, size) = (self.volumes.table[known].name.clone(), self.volumes.table[known].size);
             self.backing_mut(*known).moves_to = None;
             let mut used_by_target = BTreeSet::new();
             for (depth, FoundBacking { id, pool, placement_key, stack, layers }) in backings.iter().enumerate() {
@@ -162,8 +162,8 @@ impl ClusterState {
                 } else {
                     let user = User::Nobody(Box::new(Description::new(*id, name.clone(), size)));
                     let backing = Backing::new(*id, user, *pool, *placement_key, layers[0]);
-                    self.census.add_backing(&backing);
-                    self.volumes.insert_backing(backing);
+                    self.volumes.census.add_backing(&backing);
+                    self.volumes.table.insert_backing(backing);
                     BTreeSet::new()
                 };
                 self.link_layers(*id, layers);
@@ -197,10 +197,10 @@ impl ClusterState {
         for (known, Move { backings, is_encrypted, snapshots, tail, .. }) in &moves.found {
             let (known, id, pool) = (*known, backings[0].id, backings[0].pool);
             let mut layers = snapshots.clone();
-            let ids = self.volumes[&known].snapshots.values().map(|snapshot| snapshot.id);
+            let ids = self.volumes.table[&known].snapshots.values().map(|snapshot| snapshot.id);
             let lost: Vec<SnapshotId> = ids.filter(|snapshot| !layers.contains_key(snapshot)).collect();
             if !lost.is_empty() {
-                findings.push(Finding::SnapshotsLost(self.volumes[&known].name.clone()));
+                findings.push(Finding::SnapshotsLost(self.volumes.table[&known].name.clone()));
             }
             for snapshot in lost {
                 let placeholder = self.add_layer(id, None);

@@ -1,7 +1,7 @@
 //! Gives volumes the stacks that the OSDs have recorded, where those are newer than the backup's.
 
-use super::PoolFences;
 use crate::state::ClusterState;
+use crate::state::restore::PoolFences;
 use crate::state::volumes::backing::Backing;
 use crate::state::volumes::layers::layer::LayerRecord;
 use ashlar_types::control::DiskMode;
@@ -10,8 +10,8 @@ use ashlar_types::view::Fences;
 use ashlar_types::{LayerId, VolumeId};
 use std::collections::BTreeMap;
 
-pub(super) struct Adopted {
-    pub(super) record: StackRecord,
+pub(in crate::state) struct Adopted {
+    pub(in crate::state) record: StackRecord,
     /// The base of a non-persistent volume, if it need not be the layer below the top.
     pub(super) base: Option<LayerId>,
     pub(super) has_new_top: bool,
@@ -19,7 +19,7 @@ pub(super) struct Adopted {
 
 impl ClusterState {
     /// Links the layers, and starts no barrier: one would retire the layers of other volumes that are still unknown.
-    pub(super) fn adopt_stacks(&mut self, fences: &PoolFences) -> BTreeMap<VolumeId, Adopted> {
+    pub(in crate::state) fn adopt_stacks(&mut self, fences: &PoolFences) -> BTreeMap<VolumeId, Adopted> {
         let mut adopted = BTreeMap::new();
         for id in self.backings().keys().copied().collect::<Vec<_>>() {
             let backing = self.backing(id);
@@ -40,11 +40,11 @@ impl ClusterState {
     pub(super) fn link_layers(&mut self, id: VolumeId, layers: &[LayerId]) {
         for (depth, layer) in layers.iter().enumerate() {
             let parent = layers.get(depth + 1).copied();
-            if self.layers.insert(*layer, LayerRecord { volume: id, parent }).is_none() {
-                self.census.layers.add(self.backing(id).pool);
+            if self.volumes.layers.insert(*layer, LayerRecord { volume: id, parent }).is_none() {
+                self.volumes.census.layers.add(self.backing(id).pool);
             }
         }
-        self.merges.pending.retain(|_, merge| merge.volume != id);
+        self.volumes.merges.pending.retain(|_, merge| merge.volume != id);
         self.layer_made();
     }
 
@@ -72,7 +72,7 @@ impl ClusterState {
 
     /// Whether the backup allows that this is a layer of the volume.
     pub(super) fn may_own(&self, id: VolumeId, layer: LayerId) -> bool {
-        match self.layers.get(&layer) {
+        match self.volumes.layers.get(&layer) {
             Some(known) => known.volume == id && !self.backing(id).retiring.contains(&layer),
             None => layer.0 >= self.next.layer,
         }
@@ -99,7 +99,7 @@ impl ClusterState {
 
     /// The top layer of a replica or a non-persistent volume must not be merged with the data below it.
     fn discard_temporary_writes(&mut self, id: VolumeId, Adopted { record, base, has_new_top }: &Adopted) {
-        let volume = &self.volumes[&id];
+        let volume = &self.volumes.table[&id];
         let backing = self.backing_of(volume);
         let mut stack = self.joined_chain(backing, backing.top).skip(1);
         let (below, size) = (stack.find(|layer| base.is_none_or(|base| *layer <= base)), volume.size);
@@ -120,8 +120,8 @@ impl ClusterState {
     }
 
     /// Removes the snapshots whose layers the OSDs have retired, or begun to merge.
-    pub(super) fn drop_deleted_snapshots(&mut self, id: VolumeId, is_deleted: impl Fn(LayerId) -> bool) {
-        let Some(volume) = self.volumes.get(&id) else { return };
+    pub(in crate::state) fn drop_deleted_snapshots(&mut self, id: VolumeId, is_deleted: impl Fn(LayerId) -> bool) {
+        let Some(volume) = self.volumes.table.get(&id) else { return };
         let deleted = volume.snapshots.values().filter(|snapshot| is_deleted(snapshot.layer));
         let deleted: BTreeMap<_, _> = deleted.map(|snapshot| (snapshot.id, snapshot.name.clone())).collect();
         let ended = volume.attachments.values().filter(|a| a.snapshot.is_some_and(|id| deleted.contains_key(&id)));
