@@ -92,7 +92,7 @@ impl World {
 
     /// The leader learns the sites of the metadata nodes from their reports.
     pub(super) fn report_mds_hosts(&mut self, to: MdsId) {
-        let record = || self.newest_state()?.monitoring().daemons.get(&WITNESS.into());
+        let record = || self.newest_state()?.monitoring().daemons().get(&WITNESS.into());
         if self.shape.sites.is_none() || record().is_some_and(|record| !record.info.host.is_empty()) {
             return;
         }

@@ -182,10 +182,7 @@ impl MetadataNode {
             _ => {}
         }
         // Like a read, the evidence of a disk is compared only with a state that is known to be the newest.
-        let has_evidence = matches!(
-            request,
-            ControlRequest::OsdStart { .. } | ControlRequest::OsdStartOn { .. } | ControlRequest::OsdHeartbeat(_)
-        );
+        let has_evidence = matches!(request, ControlRequest::OsdStart { .. } | ControlRequest::OsdHeartbeat(_));
         if has_evidence || request.properties().handling == Handling::Read || self.state.query(&request).is_some() {
             let by = std::mem::take(&mut self.requests.caller);
             self.requests.new_reads.push(Read { id, request, by, deadline });
@@ -477,11 +474,8 @@ impl MetadataNode {
     fn on_confirmed_request(&mut self, Read { id, request, by, deadline }: Read, actions: &mut Vec<NodeAction>) {
         self.requests.caller = by;
         match request {
-            ControlRequest::OsdStart { process, disk } => {
-                self.on_osd_start(id, (process, &disk, None), deadline, actions)
-            }
-            ControlRequest::OsdStartOn { process, disk, hardware } => {
-                self.on_osd_start(id, (process, &disk, Some(hardware)), deadline, actions)
+            ControlRequest::OsdStart { process, disk, hardware } => {
+                self.on_osd_start(id, (process, &disk, hardware), deadline, actions)
             }
             ControlRequest::OsdHeartbeat(heartbeat) => {
                 let result = self.judge_heartbeat(&heartbeat).and_then(|()| self.on_heartbeat(heartbeat));

@@ -122,7 +122,7 @@ impl MetadataNode {
             R::OsdHeartbeat(heartbeat) if self.must_end(heartbeat.usage.mark.seen) => {
                 return Err(ControlError::Invalid(halt.to_string()));
             }
-            R::OsdStart { .. } | R::OsdStartOn { .. } | R::OsdHeartbeat(_) => true,
+            R::OsdStart { .. } | R::OsdHeartbeat(_) => true,
             // The status can list only rollbacks, whose advice is wrong for a split.
             R::ServiceStatus => matches!(halt, Halt::Rollback(_)),
             _ if matches!(halt, Halt::Rollback(Rollback::NodeOlder { .. })) => false,

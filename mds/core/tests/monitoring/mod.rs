@@ -237,7 +237,7 @@ fn crashes_are_counted_once_outlast_the_leader_and_expire() {
         cluster.pass(2, &[report]);
         cluster.status().crashes.get(&id).map_or(0, Vec::len)
     };
-    let clean = |id, started| report(id, DaemonReport::boot_id(started, true).0);
+    let clean = |id, boot| DaemonReport { follows_clean_stop: true, ..report(id, boot) };
     assert_eq!(after(&mut cluster, report("api.a", 1)), 0);
     assert_eq!(after(&mut cluster, report("api.a", 2)), 1);
     assert_eq!(after(&mut cluster, DaemonReport { is_stopping: true, ..report("api.a", 2) }), 1);

@@ -39,7 +39,7 @@ fn ask(group: &mut Group, request: ControlRequest) -> Answer {
 fn start_with(group: &mut Group, osd: u32, boot: u64, disk: DiskEvidence) -> Answer {
     let (address, host) = (format!("host:{osd}"), "host".into());
     let process = Box::new(OsdProcess { osd: OsdId(osd), boot: BootId(boot), address, host, capacity: 1 << 30 });
-    ask(group, ControlRequest::OsdStart { process, disk: Box::new(disk) })
+    ask(group, ControlRequest::OsdStart { process, disk: Box::new(disk), hardware: None })
 }
 
 fn start(group: &mut Group, osd: u32, boot: u64, mark: DiskMark) -> Answer {

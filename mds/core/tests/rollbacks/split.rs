@@ -30,7 +30,7 @@ fn start(group: &mut Group, node: MdsId, osd: u32, boot: u64, mark: DiskMark) ->
     let (address, host) = (format!("host:{}", 7000 + osd), "host".into());
     let process = Box::new(OsdProcess { osd: OsdId(osd), boot: BootId(boot), address, host, capacity: 1 << 30 });
     let disk = Box::new(DiskEvidence { mark, ..DiskEvidence::default() });
-    ask(group, node, ControlRequest::OsdStart { process, disk })
+    ask(group, node, ControlRequest::OsdStart { process, disk, hardware: None })
 }
 
 /// The mark of a disk that follows this node.

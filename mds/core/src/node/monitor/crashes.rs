@@ -29,6 +29,6 @@ impl MetadataNode {
             }
             None => None,
         };
-        running.is_some_and(|boot| boot != BootId(0) && boot != report.boot) && !report.follows_clean_stop()
+        running.is_some_and(|boot| boot != BootId(0) && boot != report.boot) && !report.follows_clean_stop
     }
 }

@@ -180,8 +180,11 @@ impl Group {
 
     /// Both OSDs start with this boot. The first waits for the second, and a new process for its predecessor's silence.
     fn start_osds(&mut self, boot: u64) {
-        let start =
-            |osd| ControlRequest::OsdStart { process: process(osd, boot), disk: Box::<DiskEvidence>::default() };
+        let start = |osd| ControlRequest::OsdStart {
+            process: process(osd, boot),
+            disk: Box::<DiskEvidence>::default(),
+            hardware: None,
+        };
         self.pass(50);
         let _ = self.ask(start(1));
         for osd in [2, 1] {
@@ -224,7 +227,7 @@ fn below_the_oldest_level_a_cluster_says_what_to_do_and_writes_nothing() {
         for request in [
             view.clone(),
             report.clone(),
-            ControlRequest::OsdStart { process: process(1, 2), disk: Box::default() },
+            ControlRequest::OsdStart { process: process(1, 2), disk: Box::default(), hardware: None },
             ControlRequest::pool_create(Name::new("p").expect("a name"), 1, None, None),
             ControlRequest::MdsRemove { node: MdsId(3) },
             ControlRequest::LevelRaise { level: Level::SEVEN, force: true },

@@ -148,6 +148,7 @@ fn a_frozen_layer_with_clones_is_read_without_an_attachment() {
         stack_revision: StackRevision(3),
         layers: layers(&[2, 1]),
         size: 1 << 30,
+        sector_size: Default::default(),
         read_only: true,
         shared: false,
         base: None,

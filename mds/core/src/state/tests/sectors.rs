@@ -15,7 +15,7 @@ fn sector_size(cluster: &Cluster, volume: &str) -> SectorSize {
 fn opens_as_4kn(cluster: &mut Cluster, disk: &str) -> bool {
     let open =
         ControlRequest::OpenAttachment { name: disk.parse().expect("a name"), gateway: "g".into(), boot: BootId(1) };
-    matches!(cluster.ask(open), Ok(ControlReply::Opened4Kn(_)))
+    matches!(cluster.ask(open), Ok(ControlReply::Opened(grant)) if grant.sector_size == Bytes4096)
 }
 
 #[test]

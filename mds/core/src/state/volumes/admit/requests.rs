@@ -122,7 +122,6 @@ impl ClusterState {
             | R::OsdSet { .. }
             | R::OsdSetClass { .. }
             | R::OsdStart { .. }
-            | R::OsdStartOn { .. }
             | R::OsdStarting { .. }
             | R::OsdStopping { .. }
             | R::OsdsUnreachable { .. }

@@ -17,9 +17,7 @@ use ashlar_types::control::{AttachGrant, AttachMode, AttachmentInfo, ControlErro
 use ashlar_types::daemon::GatewayInfo;
 use ashlar_types::export::{ExportPolicy, Principal};
 use ashlar_types::tagged::is_default;
-use ashlar_types::{
-    AttachmentId, BootId, DiskName, Generation, Level, Name, SectorSize, SessionId, SnapshotId, VolumeId,
-};
+use ashlar_types::{AttachmentId, BootId, DiskName, Generation, Level, Name, SessionId, SnapshotId, VolumeId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
@@ -329,11 +327,8 @@ impl ClusterState {
         if attachment.boot != boot {
             return None;
         }
-        let opened = match volume.properties.sector_size {
-            SectorSize::Bytes512 => ControlReply::Opened,
-            SectorSize::Bytes4096 => ControlReply::Opened4Kn,
-        };
-        Some(self.grant_if_it_holds(volume, attachment).map(|grant| self.granting(volume.id(), opened(grant))))
+        let opened = self.grant_if_it_holds(volume, attachment).map(ControlReply::Opened);
+        Some(opened.map(|reply| self.granting(volume.id(), reply)))
     }
 
     /// A3, U2.
@@ -465,6 +460,7 @@ impl ClusterState {
             stack_revision: backing.stack_revision,
             layers: self.stack(top),
             size,
+            sector_size: volume.properties.sector_size,
             read_only: attachment.read_only,
             shared: attachment.shared,
             // Of a snapshot of a clone too: it is read through what the clone stands on.

@@ -140,6 +140,7 @@ impl ClusterState {
             stack_revision: backing.stack_revision,
             layers: self.stack(layer),
             size,
+            sector_size: Default::default(),
             read_only: true,
             shared: false,
             base: self.base_below(backing, layer),

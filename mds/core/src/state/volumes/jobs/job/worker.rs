@@ -115,6 +115,7 @@ impl ClusterState {
             stack_revision: backing.stack_revision,
             layers,
             size: job.total,
+            sector_size: Default::default(),
             read_only: false,
             shared: false,
             base,
