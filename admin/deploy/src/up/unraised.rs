@@ -80,9 +80,10 @@ impl Unraised {
         if !failures.is_empty() {
             cluster.save(&layout)?;
         }
-        // A gateway gets its NVMe/TCP port only at its start, and has no clients yet.
-        let lacking = (1..=cluster.gateway_count()).filter(|number| cluster.gateway(*number).nvme.is_none());
-        down::stop(&layout, &Vec::from_iter(lacking.map(Service::Gateway)), Duration::from_secs(down::STOP_SECONDS))?;
+        // They have no clients yet. Only a daemon that is started here gets its current configuration, and is told from
+        // its predecessor, which the stored view may still list as up.
+        let waiting = cluster.services().into_iter().filter(|it| matches!(it, Service::Osd(_) | Service::Gateway(_)));
+        down::stop(&layout, &Vec::from_iter(waiting), Duration::from_secs(down::STOP_SECONDS))?;
         let mut services = Services::new(&layout, cluster);
         failures.extend(bring_everything_up(&mut services, &Options::default(), None).await?);
         failures.extend(first_administrator::authorize(&services.control()?, &layout.openrc()).await.err());
