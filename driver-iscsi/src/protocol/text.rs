@@ -96,5 +96,5 @@ pub fn binary(value: &str) -> Option<Vec<u8>> {
 
 /// The same the other way; hexadecimal, which every initiator reads.
 pub fn hex(bytes: &[u8]) -> String {
-    bytes.iter().fold("0x".to_owned(), |text, byte| text + &format!("{byte:02x}"))
+    format!("0x{}", data_encoding::HEXLOWER.encode(bytes))
 }

@@ -58,7 +58,7 @@ impl Reservations {
 impl InitiatorPort {
     /// SPC-4, 7.6.4.5: the name with the ISID, ended by a zero, its length a multiple of 4 and at least 20.
     pub(super) fn transport_id(&self) -> Vec<u8> {
-        let isid: String = self.isid.iter().map(|byte| format!("{byte:02x}")).collect();
+        let isid = data_encoding::HEXLOWER.encode(&self.isid);
         let mut name = format!("{},i,0x{isid}\0", self.name).into_bytes();
         name.resize(name.len().next_multiple_of(4).max(20), 0);
         let [high, low] = u16::try_from(name.len()).expect("a name is short").to_be_bytes();

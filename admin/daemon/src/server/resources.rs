@@ -121,13 +121,13 @@ mod tests {
         let directory = tempfile::tempdir().expect("a directory");
         let (resources, path) = (Resources::default(), directory.path().join("password"));
         let (file, (sender, mut received)) = (path.clone(), tokio::sync::oneshot::channel());
-        let ready = move |password: String| async move { sender.send(password).expect("awaited") };
+        let ready = move |passwords: Vec<String>| async move { sender.send(passwords).expect("awaited") };
         resources.acquire("nothing is sent", move || read_password(&file), ready).await;
         assert!(resources.missing()["nothing is sent"].contains("No such file"));
         assert!(received.try_recv().is_err());
 
         std::fs::write(&path, "secret").expect("written");
-        assert_eq!(received.await.expect("it is retried"), "secret");
+        assert_eq!(received.await.expect("it is retried"), ["secret"]);
         assert!(resources.missing().is_empty());
     }
 }

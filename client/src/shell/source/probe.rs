@@ -101,5 +101,5 @@ async fn sample(client: &Arc<Client>) -> Result<String, SourceError> {
     blocks.sort_unstable_by_key(|(number, _)| *number);
     let mut hash = Sha256::new();
     blocks.iter().for_each(|(_, data)| hash.update(data));
-    Ok(hash.finish().map(|byte| format!("{byte:02x}")).concat())
+    Ok(data_encoding::HEXLOWER.encode(&hash.finish()))
 }
