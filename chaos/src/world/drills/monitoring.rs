@@ -54,10 +54,13 @@ impl Oracle {
 
     /// Returns the whole history.
     fn check(&self, world: &World) -> Vec<Event> {
-        let total = |data: &Monitoring, osd| data.media.get(&osd).map_or(0, |record| record.errors.counts.total());
+        let total = |data: &Monitoring, osd| data.media().get(&osd).map_or(0, |record| record.errors.counts.total());
         for (earlier, later) in self.by_index.values().zip(self.by_index.values().skip(1)) {
-            assert!(earlier.events.iter().eq(later.events.iter().take(earlier.events.len())), "an event was lost");
-            assert!(later.media.keys().all(|osd| total(earlier, *osd) <= total(later, *osd)), "errors were lost");
+            assert!(
+                earlier.events().iter().eq(later.events().iter().take(earlier.events().len())),
+                "an event was lost"
+            );
+            assert!(later.media().keys().all(|osd| total(earlier, *osd) <= total(later, *osd)), "errors were lost");
         }
         let last = self.by_index.values().last().expect("the cluster ran");
         for osd in world.truth.osds.values().filter(|osd| osd.up) {
@@ -65,15 +68,15 @@ impl Oracle {
             let of_this_boot = self.errors.get(&(osd.id, osd.boot)).copied().unwrap_or(0);
             assert!((of_this_boot..=of_all_boots).contains(&total(last, osd.id)), "{} is miscounted", osd.id);
         }
-        for (id, record) in last.daemons.iter().filter(|(id, _)| id.kind == DaemonKind::Osd) {
-            let events = last.events.iter().filter(|event| event.subject == id.to_string());
+        for (id, record) in last.daemons().iter().filter(|(id, _)| id.kind == DaemonKind::Osd) {
+            let events = last.events().iter().filter(|event| event.subject == id.to_string());
             let states: Vec<_> = events.filter_map(announced_state).collect();
             assert!(states.windows(2).all(|pair| pair[0] != pair[1]), "{id} has an event twice: {states:?}");
             assert_eq!(states.last(), Some(&record.state), "{id}");
             let boots = self.errors.keys().filter(|(osd, _)| id.osd() == Some(*osd)).count();
             assert!(record.crashes.len() <= boots.saturating_sub(1), "a crash of {id} is counted twice");
         }
-        last.events.clone().into()
+        last.events().clone().into()
     }
 }
 

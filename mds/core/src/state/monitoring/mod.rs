@@ -46,8 +46,12 @@ impl Monitoring {
         &self.daemons
     }
 
-    pub(crate) fn media(&self) -> &BTreeMap<OsdId, MediaRecord> {
+    pub fn media(&self) -> &BTreeMap<OsdId, MediaRecord> {
         &self.media
+    }
+
+    pub fn events(&self) -> &VecDeque<Event> {
+        &self.events
     }
 
     pub(crate) fn conditions(&self) -> &BTreeMap<String, Condition> {
