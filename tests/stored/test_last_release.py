@@ -36,7 +36,8 @@ class LastReleaseTest(unittest.TestCase):
     def assert_command_line_refuses(self, cluster):
         result = binaries.run(binaries.current(), ["volume", "list"], cluster.home, cluster.variables)
         self.assertEqual(result.returncode, 1, result)
-        self.assertIn("level 4", result.stderr)
+        self.assertIn("below level 7", result.stderr)
+        self.assertIn("finish the upgrade with 0.4.0 first", result.stderr)
 
     def survive_mistaken_upgrade_of_metadata_node(self, stored):
         """Today's node serves nothing at this level, so it must not become the leader, even on request."""
