@@ -57,10 +57,11 @@ class LockedBackupData(BackupData):
         self._backup("lock", self._compliant, "--for", "90d", *COMPLIANCE)
         self._list, self._policy = self._backup("list"), self._backup("policy")
 
-    def _create_volume_and_repository(self) -> None:
-        super()._create_volume_and_repository()
+    def _create_volume_and_repository(self) -> bytes:
+        contents = super()._create_volume_and_repository()
         self._backup("init")
         self._backup("policy", "--lock", "30d")
+        return contents
 
     def _require_refused(self, verb: str, backup: Any) -> None:
         _require_locked(self._cluster, "backup", verb, backup, *self.options)
