@@ -98,7 +98,7 @@ CODED = (
 # The other tests of this module are about `up` and `down` themselves.
 CODED_LIFECYCLE = "lifecycle::(down_keeps_data|everything_killed)"
 NOT_CODED = (
-    # They create pools of their own.
+    # Their modules have the same names as some that the coded runs select.
     "^csi::",
     # They check the messages of commands and write no block.
     "::mistakes_with_",
