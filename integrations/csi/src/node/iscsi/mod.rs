@@ -133,7 +133,8 @@ fn find_files(path: &Path, files: &mut Vec<PathBuf>) -> std::io::Result<()> {
 /// The WWID of the target's disk. It follows from the name, so it is known before the first path and after the last.
 fn wwid(target: &Target) -> Option<String> {
     let (prefix, volume) = target.name.rsplit_once(":volume-")?;
-    let cluster: ClusterId = prefix.rsplit_once(':')?.1.parse().ok()?;
+    // The name has the cluster's id folded to 64 bits, which folds to itself.
+    let cluster = ClusterId(u64::from_str_radix(prefix.rsplit_once(':')?.1, 16).ok()?.into());
     let volume = StableId(volume.parse().ok()?);
     let naa = u128::from_be_bytes(unit_id(cluster, volume));
     (target_name(cluster, volume) == target.name).then(|| format!("3{naa:032x}"))
