@@ -33,23 +33,24 @@ pub struct Passphrase {
 impl Passphrase {
     /// Takes one line of text. It ignores a byte-order mark and surrounding white space, which editors add unseen.
     pub fn new(text: &str) -> Result<Passphrase, PassphraseError> {
-        Passphrase::parse(text.as_bytes(), "the passphrase".to_owned())
+        Passphrase::checked(secret::parse(text.as_bytes()), "the passphrase".to_owned())
     }
 
     pub fn read(path: &Path) -> Result<Passphrase, PassphraseError> {
         let text = secret::read(path).map_err(|source| PassphraseError::File { path: path.to_owned(), source })?;
-        Passphrase::parse(text.as_bytes(), format!("the passphrase in {}", path.display()))
+        Passphrase::checked(Ok(&text), format!("the passphrase in {}", path.display()))
     }
 
     /// Reads the file, or else the environment variable if it is set. An empty variable is an error, because a script
     /// that has failed to fetch the passphrase must not go on without encryption.
     pub fn from_file_or_variable(path: Option<&Path>, variable: &str) -> Result<Option<Passphrase>, PassphraseError> {
-        let parse = |value: &[u8]| Passphrase::parse(value, format!("the passphrase in {variable}"));
+        let parse = |value: &[u8]| Passphrase::checked(secret::parse(value), format!("the passphrase in {variable}"));
         path.map(Passphrase::read).or_else(|| Some(parse(env::var_os(variable)?.as_encoded_bytes()))).transpose()
     }
 
-    fn parse(bytes: &[u8], origin: String) -> Result<Passphrase, PassphraseError> {
-        let text = secret::parse(bytes)
+    /// Takes text that has been trimmed once. Trimming it again could drop more, and so give another key.
+    fn checked(line: Result<&str, &'static str>, origin: String) -> Result<Passphrase, PassphraseError> {
+        let text = line
             .and_then(|text| if text.len() > BYTES_MAX { Err("is longer than 1024 bytes") } else { Ok(text) })
             .map_err(|rule| PassphraseError::Invalid { origin, rule })?;
         Ok(Passphrase { text: text.to_owned(), own: Derivation::fresh(), keys: Mutex::default() })
