@@ -95,7 +95,8 @@ impl Store {
         let page = Vec::from_iter(data.chunks(PIECE_BYTES).flat_map(|piece| put_hashed("0", piece)));
         let manifest = [&b"ASHLBKP1"[..], &(data.len() as u64).to_le_bytes(), &put_hashed("0", &page)].concat();
         put_hashed("manifests", &manifest);
-        put("backups", id(name), record(name, Hash::of(&manifest), 3).as_bytes());
+        let record = record(name, Hash::of(&manifest), 3);
+        put("backups", id(name), format!("{}\n{record}\n", Hash::of(record.as_bytes())).as_bytes());
     }
 
     async fn restore(&self, name: &str, disk: &Disk) -> Result<u64, TransferError> {
@@ -157,6 +158,7 @@ async fn a_restore_writes_only_data_and_clears_everything_else() {
 async fn a_damaged_whole_piece_is_not_restored_and_a_lost_one_is_stored_again() {
     let (store, target) = (Store::new(), sector(9).await);
     store.put_whole("a", &[1; 512]);
+    store.assert_holds("a", 1).await;
     let piece = store.path(&format!("0/{}", Hash::of(&[1; 512])));
     fs::write(&piece, [2; 512]).unwrap();
     let result = store.restore("a", &target).await;

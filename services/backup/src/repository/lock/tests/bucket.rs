@@ -230,7 +230,8 @@ async fn a_batch_is_not_sent_after_its_lease() {
 async fn a_batch_that_timed_out_keeps_the_lock_although_its_retry_has_succeeded() {
     let bucket = Bucket::new(0).await;
     bucket.server().fault = Some((PIECES, Fault::GatewayTimeout));
-    assert!(bucket.delete(false).await.unwrap().bytes > 512);
+    bucket.delete(false).await.unwrap();
+    assert!(!bucket.has(PIECES), "the retry has deleted the pieces");
     bucket.assert_next_backup_survives_the_held_request().await;
 }
 
