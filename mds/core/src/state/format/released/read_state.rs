@@ -146,8 +146,7 @@ impl Reader<'_> {
         records: &mut Records,
         pools: &mut Pools,
     ) -> Result<Reserves> {
-        let mut reserves = Reserves::default();
-        reserves.modified = self.take()?;
+        let mut reserves = Reserves { modified: self.take()?, ..Reserves::default() };
         self.fold(records, |it, reserve| it.backing.reserve = Some(reserve))?;
         reserves.chunks = self.take()?;
         self.fold(pools, |pool, ratio| pool.value.over_commit = Some(ratio))?;
@@ -188,12 +187,11 @@ impl Reader<'_> {
     }
 
     fn codings(&mut self) -> Result<Codings> {
-        let mut codings = Codings::default();
-        codings.pgs = self.map(|reader| {
+        let pgs = self.map(|reader| {
             let (modified, code, positions) = reader.take()?;
             Ok(Revised { modified, value: Coding { code, positions, is_salvaged: false } })
         })?;
-        codings.modified = self.take()?;
+        let mut codings = Codings { pgs, modified: self.take()? };
         self.fold(&mut codings.pgs, |coding, ()| coding.value.is_salvaged = true)?;
         Ok(codings)
     }
