@@ -20,12 +20,12 @@ pub fn read_text(path: &Path) -> io::Result<String> {
 }
 
 /// Like [`read`], for a password that another service has stored, perhaps with the spaces around it. Returns the
-/// spellings to try in turn: with those spaces, if there are any, and without them.
+/// spellings to try in turn. The one without spaces comes first, because most are stray, and failed logins may be counted.
 pub fn read_spellings(path: &Path) -> io::Result<Vec<String>> {
     let bytes = read_bytes(path)?;
     let (trimmed, whole) = (parse(&bytes).map_err(unusable)?, String::from_utf8_lossy(&bytes));
     let line = whole.trim_start_matches(BYTE_ORDER_MARK).trim_matches(['\r', '\n']);
-    let mut spellings = vec![line.to_owned(), trimmed.to_owned()];
+    let mut spellings = vec![trimmed.to_owned(), line.to_owned()];
     spellings.dedup();
     Ok(spellings)
 }
@@ -83,7 +83,7 @@ mod tests {
     #[test]
     fn a_password_is_also_tried_with_the_spaces_around_it() {
         let spellings = |text: &str| read_spellings(file(text).path()).unwrap();
-        assert_eq!(spellings("\u{feff} pass word \r\n"), [" pass word ", "pass word"]);
+        assert_eq!(spellings("\u{feff} pass word \r\n"), ["pass word", " pass word "]);
         assert_eq!(spellings("\u{feff}pass word\r\n\r\n"), ["pass word"]);
     }
 
