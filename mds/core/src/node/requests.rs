@@ -228,7 +228,7 @@ impl MetadataNode {
                 let revision = self.state.view_revision();
                 self.duties.take(now, duty, holder, *seconds).map(|()| ControlReply::Done { revision })
             }
-            R::LevelStatus => Ok(ControlReply::Levels(self.levels(now))),
+            R::LevelStatus => self.check_up_to_date().map(|()| ControlReply::Levels(self.levels(now))),
             R::LevelRaise { level, .. } if *level <= self.state.level() => {
                 Ok(ControlReply::Done { revision: self.state.view_revision() })
             }
