@@ -13,6 +13,8 @@ mod runner;
 mod site;
 mod space;
 mod task;
+#[cfg(test)]
+mod tests;
 mod verify;
 
 pub use error::MirrorError;
