@@ -13,8 +13,6 @@ mod runner;
 mod site;
 mod space;
 mod task;
-#[cfg(test)]
-mod tests;
 mod verify;
 
 pub use error::MirrorError;

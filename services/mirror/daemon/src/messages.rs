@@ -93,11 +93,31 @@ pub(crate) async fn ask(connection: &mut Connection, request: &Request) -> Resul
 
 /// Fails if the peer is below the oldest level that this version works with.
 pub(crate) async fn check_level(connection: &mut Connection) -> Result<(), MirrorError> {
-    match ask(connection, &Request::Level).await {
+    judge_level(ask(connection, &Request::Level).await)
+}
+
+fn judge_level(answer: Result<Reply, MirrorError>) -> Result<(), MirrorError> {
+    match answer {
         Ok(Reply::Level(level)) if level >= Level::OLDEST => Ok(()),
         Ok(Reply::Level(level)) => Err(MirrorError::OldPeer(level)),
         Ok(_) => Err(MirrorError::UnexpectedMessage),
         Err(MirrorError::Peer(why)) => Err(MirrorError::UnknownLevel(why)),
         Err(error) => Err(error),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_peer_older_than_0_4_0_is_refused_with_the_cause() {
+        let refusal = |answer| judge_level(answer).unwrap_err().to_string();
+        // 0.2.0 and 0.3.0 do not know the request.
+        let text = refusal(Err(MirrorError::Peer("unexpected".into())));
+        assert!(text.contains("if it runs a version before 0.4.0, upgrade it"), "{text}");
+        let text = refusal(Ok(Reply::Level(Level(6))));
+        assert!(text.contains("is at level 6") && text.contains("ashlar upgrade finish"), "{text}");
+        judge_level(Ok(Reply::Level(Level::SEVEN))).unwrap();
     }
 }
