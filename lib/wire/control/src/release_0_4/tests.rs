@@ -1,4 +1,4 @@
-//! What only the form of release 0.4.0 has. The round trips of both forms are in ../tests.rs.
+//! What only the form of release 0.4.0 has. The round trips of both forms are in ../tests/.
 
 use super::AnswerForm;
 use crate::proto::control_answer::Answer;
