@@ -42,10 +42,12 @@ pub enum Feature {
     MinSize,
     /// Reverts are undone, the bin has its default retention, and the leader purges both when a disk fills.
     Undo,
+    /// The cluster begins at level 7, and is raised to level 8 under load.
+    Raise,
 }
 
 impl Feature {
-    pub const ALL: [Feature; 23] = {
+    pub const ALL: [Feature; 24] = {
         use Feature as F;
         [
             F::Coding,
@@ -71,6 +73,7 @@ impl Feature {
             F::Imports,
             F::MinSize,
             F::Undo,
+            F::Raise,
         ]
     };
 

@@ -83,7 +83,8 @@ impl Faults {
                 | Feature::Splits
                 | Feature::SlowNodes
                 | Feature::Restores
-                | Feature::Outages,
+                | Feature::Outages
+                | Feature::Raise,
             )
             | None => {
                 self.uniform(world);

@@ -24,7 +24,9 @@ impl World {
             self.ask_as_operator(ControlRequest::Detach { name: disk, gateway: None });
         }
         // The default bin would lose the volume if a disk filled, and does not keep one that wipes its freed blocks.
-        let is_default = self.shape.features.has(Feature::Undo) && !self.may_lack_room() && !self.shape.wipes_freed;
+        // Level 7 has none.
+        let is_kept = !self.may_lack_room() && !self.shape.wipes_freed && !self.awaits_raise();
+        let is_default = self.shape.features.has(Feature::Undo) && is_kept;
         self.ask_as_operator(ControlRequest::VolumeToBin {
             name,
             with_snapshots: true,

@@ -2,6 +2,7 @@
 
 use super::{Happening, Input, Process, World, keys, planted};
 use crate::clock::{Instant, MS};
+use crate::features::Feature;
 use crate::net::ProcId;
 use crate::plant::Plant;
 use crate::run::Reason;
@@ -9,10 +10,10 @@ use ashlar_mds_core::node::{
     DurableState, MetadataNode, NodeAction, NodeConfig, NodeEvent, Persist, Reader, ReaderTask,
 };
 use ashlar_mds_core::state::ClusterState;
-use ashlar_types::MdsId;
 use ashlar_types::control::{ControlReply, ControlRequest, VolumeInfo};
 use ashlar_types::rng::mix;
 use ashlar_types::view::PgConfig;
+use ashlar_types::{Level, MdsId};
 use std::collections::{BTreeMap, VecDeque};
 
 /// Long enough for the node to apply further entries meanwhile.
@@ -51,7 +52,10 @@ impl World {
             self.hurry_keys(&mut config);
             config.is_witness = self.shape.sites.is_some() && *id == crate::net::sites::WITNESS;
             let process = Process::new(self.new_clock());
-            let durable = DurableState::bootstrap(&config);
+            let mut durable = DurableState::bootstrap(&config);
+            if self.shape.features.has(Feature::Raise) {
+                durable.snapshot.data = ClusterState::at_level(self.cluster, Level::SEVEN).encode().into();
+            }
             let node = MdsProcess {
                 process,
                 config,
@@ -107,6 +111,7 @@ impl World {
     }
 
     pub(super) fn on_mds_input(&mut self, id: MdsId, input: Input) {
+        self.report_levels(id, &input);
         match input {
             Input::Wake(_) => {
                 self.step_mds(id, NodeEvent::Timer);

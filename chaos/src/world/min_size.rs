@@ -25,7 +25,8 @@ impl World {
             2 => (None, Some(AUTOMATIC)),
             _ => (None, Some(between(least, pool.replicas))),
         };
-        if self.is_operator_idle() {
+        // `min_size` follows the replicas only from level 8.
+        if self.is_operator_idle() && !self.awaits_raise() {
             self.trace(|| format!("the pool is to have replicas {replicas:?} and min_size {min_size:?}"));
             self.ask_as_operator(ControlRequest::PoolSetCopies { name, replicas, min_size, failure_domain: None });
         }
@@ -52,6 +53,8 @@ impl World {
 
     fn safe_min_size(&self, pool: &PoolInfo) -> u8 {
         match (self.truth.code_of(pool.id), pool.replicas) {
+            // At level 7, `k` shards are enough for a write.
+            (Some(code), _) if self.awaits_raise() => code.data(),
             (Some(code), shards) if shards == code.data() + 1 => code.data(),
             (Some(code), _) => code.data() + 1,
             (None, 1 | 2) => 1,

@@ -39,6 +39,7 @@ mod placement;
 mod planted;
 mod process;
 pub mod racks;
+mod raise;
 mod rehearsal;
 mod replica_reads;
 mod rollbacks;
@@ -173,6 +174,7 @@ pub struct World {
     imports: imports::Imports,
     locks: Vec<locks::Promise>,
     undo: undo::Undo,
+    raise: raise::Raise,
     noted: verify::Noted,
     /// OSDs that may have bad blocks: their disks were damaged.
     damaged: BTreeSet<OsdId>,
@@ -343,6 +345,7 @@ impl World {
             imports: imports::Imports::default(),
             locks: Vec::new(),
             undo: undo::Undo::default(),
+            raise: raise::Raise::new(seed),
             noted: verify::Noted::default(),
             damaged: BTreeSet::new(),
             is_freed: false,

@@ -585,6 +585,9 @@ impl World {
                 ControlRequest::SnapshotLock { .. } | ControlRequest::SnapshotUnlock { .. },
                 Ok(_) | Err(failed_check!()),
             ) => {}
+            (ControlRequest::LevelRaise { .. }, Ok(_)) if !self.awaits_raise() => {}
+            // A daemon is down, or a new leader has not heard it yet.
+            (ControlRequest::LevelRaise { .. }, Err(ControlError::WrongState(why))) => self.trace(|| why),
             (ControlRequest::JobList, Ok(ControlReply::Jobs(jobs))) => self.on_jobs(&jobs),
             (ControlRequest::ScrubStart { .. }, Ok(ControlReply::Scrub { number, .. })) => self.on_scrub_wished(number),
             (ControlRequest::ScrubCancel { .. }, Ok(ControlReply::Scrub { .. })) => {}

@@ -55,6 +55,7 @@ impl World {
                 self.drive_jobs();
                 self.drive_loss();
                 self.discard_the_loss();
+                self.drive_raise();
                 let healed = self.unhealed().is_none();
                 if !healed && self.aim() == Some(Aim::FullDisk) && self.now + HEAL_TIME >= self.phase_until + FULL_TIME
                 {
@@ -196,6 +197,7 @@ impl World {
                 self.check_apart()?;
                 self.check_stretched()?;
                 self.check_caches_apart()?;
+                self.check_raise_saved()?;
                 if self.shape.deletes {
                     self.trace(|| "volumes are deleted".to_owned());
                     self.phase = Phase::Delete;
@@ -233,6 +235,7 @@ impl World {
         self.drive_snapshots();
         self.drive_jobs();
         self.drive_loss();
+        self.drive_raise();
         if self.now % (250 * TICK) < TICK {
             self.check_ledgers();
         }
@@ -328,7 +331,7 @@ impl World {
         if !self.truth.barriers.is_empty() {
             return Some(format!("barriers are not passed: {:?}", self.truth.barriers));
         }
-        self.undestaged().or_else(|| self.unplaced())
+        self.undestaged().or_else(|| self.unplaced()).or_else(|| self.unraised())
     }
 
     fn unhealed_pg(&self, config: &PgConfig) -> Option<String> {

@@ -75,7 +75,9 @@ impl World {
 
     pub fn make_mistake(&mut self, rng: &mut Rng) {
         let number = u32::try_from(rng.below(u64::from(self.volume_count()))).expect("few");
-        if !self.is_operator_idle() || self.undo.episodes == EPISODES_MAX || self.is_lazy(number) {
+        // At level 7 a revert keeps no undo snapshot.
+        let may_begin = self.is_operator_idle() && !self.awaits_raise();
+        if !may_begin || self.undo.episodes == EPISODES_MAX || self.is_lazy(number) {
             return;
         }
         self.undo.episodes += 1;
