@@ -271,7 +271,7 @@ fn stored_names_are_golden() {
     let master = serde_json::json!({
         "version": 1, "store": "File", "name": "key-1", "probe": [], "created_at": 0, "is_backed_up": false, "state": "Live",
     });
-    let masters = serde_json::to_value(&cluster.state.keys.master_keys()).expect("encodes");
+    let masters = serde_json::to_value(cluster.state.keys.master_keys()).expect("encodes");
     assert_eq!(masters, serde_json::json!({"versions": [master], "rewrapped_at": null}));
 }
 
