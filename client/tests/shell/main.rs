@@ -63,12 +63,13 @@ fn pattern(len: u64, seed: u64) -> Vec<u8> {
 
 #[tokio::test]
 async fn what_was_written_is_read_at_any_size_and_alignment() {
-    // The fake OSDs share this thread, and must not be held up while the client waits for their welcome.
-    let big = pattern(32 * MIB, 1);
     let setup = Setup::new(100 * MIB).await;
+    // Slow reads would spread to a second replica, over a second connection.
+    setup.mds.configure(&[&setup.osds[0]], Some(OsdId(0)));
     let volume = setup.volume().await;
     assert_eq!((volume.info().size, volume.info().read_only), (100 * MIB, false));
     let caller = Caller::new(volume.clone());
+    let big = pattern(32 * MIB, 1);
     caller.write(3 * MIB + 512, big.clone()).await;
     caller.write(5, vec![9; 3]).await;
     assert!(caller.read(3 * MIB + 512, 32 << 20).await == big);
