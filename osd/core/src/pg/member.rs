@@ -122,10 +122,11 @@ impl Pg {
         }
     }
 
-    /// Whether a version not above the chunk's newest is one that this member holds.
+    /// Whether a version not above the chunk's newest is one that this member holds. R1: a write whose data a power cut
+    /// has torn does not count. The primary then removes this member, whose join discards that write.
     fn has_version(&self, chunk: ChunkId, version: Version, env: &Env) -> bool {
         version <= env.store.versions(self.id, chunk).committed
-            || env.store.prepared_of(self.id, chunk).any(|p| p.write.version == version)
+            || env.store.prepared_of(self.id, chunk).any(|p| p.write.version == version && p.data_good)
     }
 
     pub(super) fn reply_to_prepare(
